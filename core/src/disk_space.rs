@@ -215,7 +215,8 @@ impl fmt::Display for Bytes {
 
 /// Refuses writes to a full bucket, and those that can never fit into it.
 pub(crate) fn check_bound(command: &Command, bounds: &BucketBounds) -> Result<(), Error> {
-    let Some(BucketBound { max_bytes, is_full }) = bounds.get(&command.bucket) else { return Ok(()) };
+    let copy = if let Write::Replicate { step, .. } = &command.write { step.copy() } else { None };
+    let Some(BucketBound { max_bytes, is_full }) = bounds.get(copy.unwrap_or(&command.bucket)) else { return Ok(()) };
     if command.write.space_needed() != SpaceNeeded::InBucket || is_on(Mutation::BoundsIgnored) {
         return Ok(());
     }

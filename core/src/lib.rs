@@ -136,6 +136,11 @@ pub mod internal {
         pub use crate::codec::protobuf::*;
     }
 
+    /// The importing state of buckets.
+    pub mod replication {
+        pub use crate::operation::replication::*;
+    }
+
     /// Continuous backups.
     pub mod shipping {
         pub use crate::shipping::*;

@@ -110,6 +110,9 @@ mutations! {
     ViewShowsLongJob = 158, "a view has the batches of a long job that has not ended";
     PersistWaitsForLongJob = 159, "a persist does not overtake a long job";
     ProtectionStays = 160, "a write that lifts the protection of a bucket changes nothing";
+    ImportedKeysExpire = 161, "keys expire in a bucket that is importing";
+    ImportTakesOtherWrites = 162, "a bucket that is importing takes the writes of other clients";
+    ImportRepeatsSteps = 163, "a step of an import is applied whatever its sequence number is";
 }
 
 impl ExtraMutation {

@@ -175,6 +175,11 @@ pub mod internal {
         PeerTraffic::of(node.shared.metrics.iter().map(|shard| &shard.peer_traffic))
     }
 
+    /// Returns the data directory of a node, unless it has all data in memory.
+    pub fn data_directory(node: &crate::NodeHandle) -> Option<std::path::PathBuf> {
+        Some(node.shared.directories.as_ref()?.data.clone())
+    }
+
     /// Returns when a node's certificate expires.
     pub fn certificate_end(node: &crate::NodeHandle) -> Option<std::time::SystemTime> {
         node.shared.trust.certificate_end()

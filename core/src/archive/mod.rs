@@ -44,7 +44,7 @@ pub(crate) mod loader;
 mod reader;
 #[cfg(test)]
 mod tests;
-mod unfinished_buckets;
+pub(crate) mod unfinished_buckets;
 mod writer;
 
 use thiserror::Error;

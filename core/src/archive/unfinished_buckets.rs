@@ -1,6 +1,8 @@
 //! The names of buckets that are being restored. A bucket gets its final name once it is complete,
 //! so nobody sees a part of it, and the bucket that it replaces stays until then.
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use crate::limits::BUCKET_NAME_BYTES_MAX;
 use crate::name::BucketName;
 use crate::placement::group_of;
@@ -10,11 +12,22 @@ const NUMBER_DIGITS_MAX: usize = 10;
 
 /// Returns names under which a bucket can be restored. They belong to its group.
 pub fn unfinished_names(bucket: &BucketName, groups: u32) -> impl Iterator<Item = BucketName> + use<> {
+    names_from(1, bucket, groups)
+}
+
+/// Returns the name under which an import stages a new copy. No restore counts so far, and long names with the same
+/// beginning get different numbers.
+pub fn staged_name(bucket: &BucketName, groups: u32) -> BucketName {
+    let first = 1_000_000 + xxh3_64(bucket.as_bytes()) % 1_000_000;
+    names_from(first as u32, bucket, groups).next().expect("billions of names reach each group")
+}
+
+fn names_from(first: u32, bucket: &BucketName, groups: u32) -> impl Iterator<Item = BucketName> + use<> {
     let begin_bytes = BUCKET_NAME_BYTES_MAX - MARK.len() - NUMBER_DIGITS_MAX;
     let begin = bucket.as_str()[..bucket.as_str().len().min(begin_bytes)].to_owned();
     let group = group_of(bucket, groups);
     let name = move |number| BucketName::new(format!("{begin}{MARK}{number}")).expect("a bucket's name");
-    (1..=u32::MAX).map(name).filter(move |name| group_of(name, groups) == group)
+    (first..=u32::MAX).map(name).filter(move |name| group_of(name, groups) == group)
 }
 
 /// Returns whether a bucket has such a name.

@@ -1,5 +1,6 @@
 //! Runs the tasks of a round, as many as fit into one entry. A larger task gets a round of its own.
 
+use bytes::Bytes;
 use std::sync::Arc;
 
 use super::overlay::Writes;
@@ -15,6 +16,7 @@ use crate::knobs::Knob;
 use crate::limits::{FORMER_VALUE_BYTES_MAX, KEPT_REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::machine::rounds::receipts::{RECEIPT_HEADER_BYTES, Receipt, Receipts};
 use crate::name::BucketName;
+use crate::operation::replication::{ReplicationStep, Token};
 use crate::operation::typed::Write;
 use crate::operation::{Condition, Owner, WriteId};
 use crate::small_limits::{self, BATCH_BYTES_MAX, BATCH_OPS_MAX};
@@ -135,6 +137,8 @@ pub(crate) struct RoundWrite {
     /// Each task has its own steps, so that watchers see each change.
     pub edits: Edits,
     uses_collections: bool,
+    /// The token and the progress, if the round is a step of an import.
+    advance: Option<(Token, Bytes)>,
     pub receipts: Receipts,
     /// No comparison covers a range, so the write needs a fence.
     pub has_scanned: bool,
@@ -149,7 +153,7 @@ pub(crate) struct RoundWrite {
 
 impl RoundWrite {
     pub(crate) fn is_empty(&self) -> bool {
-        self.edits.steps.is_empty()
+        self.edits.steps.is_empty() && self.advance.is_none()
     }
 
     /// Sets the time of a write that has waited behind a fence. One without effects only moves the clock.
@@ -163,6 +167,13 @@ impl RoundWrite {
     /// Returns the write, without its receipts. Without collections, it is one that older members read.
     pub(crate) fn take_write(&mut self) -> Result<Write, Error> {
         let edits = std::mem::take(&mut self.edits);
+        if let Some((token, progress)) = self.advance.take() {
+            return Write::Replicate {
+                token,
+                step: ReplicationStep::Edit { copy: None, edits, progress: Some(progress) },
+            }
+            .checked();
+        }
         if self.uses_collections {
             return Write::Edits(edits).checked();
         }
@@ -229,6 +240,7 @@ impl FinishedRound {
             overlay.begin_task(&queued.task);
             let outcome = interpreter.run(&queued.task, overlay);
             let reads = overlay.take_reads();
+            let advance = overlay.advance.take();
             let outcome =
                 reads.failure.transpose()?.map_or_else(|| within_limit(outcome, reply_bytes_max), Outcome::Failed);
             let Outcome::Replied(reply) = &outcome else {
@@ -248,7 +260,8 @@ impl FinishedRound {
             let write = &mut self.write;
             let count = write.edits.compare.len() + write.edits.steps.len() + compare.len() + steps.len();
             let fits = count <= Knob::RoundOperations.or(BATCH_OPS_MAX) && write.bytes + bytes <= BATCH_BYTES_MAX;
-            if !fits && !is_first {
+            // The step of an import has a round of its own. So it neither carries nor fails the tasks of others.
+            if (!fits || advance.is_some()) && !is_first {
                 self.rest.put_back(queued.task.owner, queued);
                 return Ok(None);
             }
@@ -271,6 +284,10 @@ impl FinishedRound {
             read_bytes += reads.bytes;
             let is_last = !fits || queued.is_alone() || read_bytes > READ_BYTES_ENOUGH;
             self.ran.push((queued, outcome));
+            if advance.is_some() {
+                self.write.advance = advance;
+                return Ok(None);
+            }
             if is_last || self.ran.len() >= size.0 || !interpreter.has_time() {
                 break;
             }

@@ -254,7 +254,14 @@ impl Source {
     pub(super) fn clock(&self) -> Clock {
         let applied_ms = self.view.catalog(self.group).map_or(0, |catalog| catalog.clock_ms);
         let now_ms = self.moment.clock_ms().max(applied_ms);
-        Clock { now_ms, hidden_ms: if let Moment::Future(_) = self.moment { now_ms } else { applied_ms } }
+        let hidden_ms = if let Moment::Future(_) = self.moment { now_ms } else { applied_ms };
+        let frozen_ms = self.view.catalog(self.group).ok().and_then(|catalog| catalog.frozen_ms(&self.bucket));
+        Clock { now_ms, hidden_ms: frozen_ms.unwrap_or(hidden_ms) }
+    }
+
+    /// Returns the error for a task that writes, if the bucket is importing.
+    pub(super) fn refusal_of_writes(&self) -> Option<Error> {
+        Some(self.view.catalog(self.group).ok()?.import(&self.bucket)?.refusal(&self.bucket))
     }
 
     pub(super) fn functions(&mut self) -> Result<Bytes, Unread> {
@@ -317,6 +324,9 @@ impl Source {
         let catalog = reads.check(view.catalog(self.group).map(Ok))?;
         let record = reads.check(Failure::split(catalog.find_record(&*view.store, bucket, key.as_bytes())))?;
         self.shared.meter.count(steps_for(record.as_ref().map_or(0, |record| record.value.len())));
+        if catalog.frozen_ms(bucket).is_some() {
+            return Ok(record);
+        }
         let record = match self.moment {
             Moment::Present(_) => record,
             Moment::Future(clock_ms) => record.filter(|record| record.lives_at(clock_ms)),

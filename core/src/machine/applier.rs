@@ -20,7 +20,7 @@ use crate::machine::history::{Recorder, State};
 use crate::machine::keys::DataPrefix;
 use crate::machine::pending::{Access, Footprint, MemoryBounds, PendingWrites, SortedReads, Undo};
 use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged};
-use crate::machine::reply_sizes::ReplySizes;
+use crate::machine::reply::sizes::ReplySizes;
 use crate::machine::state::Machine;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::typed::{Entry, Reply};
@@ -196,13 +196,14 @@ impl<'a> Applier<'a> {
 
     pub(super) fn target<'n>(&self, name: &'n BucketName) -> Result<TargetBucket<'n>, Error> {
         let (bucket, history) = (self.machine.bucket(name)?, self.machine.histories.get(name));
+        let clock_ms = super::imports::frozen_ms(&self.machine.imports, name).unwrap_or(self.machine.clock_ms());
         Ok(TargetBucket {
             name,
             data_version: bucket.data_version(),
             data: self.machine.generation().data(bucket.data_version()),
             default_ttl_ms: bucket.default_ttl_ms,
             has_history: history.is_some(),
-            hidden_ms: history.map_or(self.machine.clock_ms(), |history| history.hidden_ms),
+            hidden_ms: history.map_or(clock_ms, |history| history.hidden_ms),
         })
     }
 

@@ -111,7 +111,9 @@ impl Machine {
         // Any other entry of the index is of a value that a blind put has replaced. It goes when it is due.
         for (entry, _) in audit.take_range(index.range()) {
             let is_awaited = index.read(&entry).is_some_and(|(expiry_ms, _)| expiry_ms > self.clock_ms());
-            audit.ensure(is_awaited, || format!("{name:?} keeps the expired \"{}\"", entry.escape_ascii()));
+            audit.ensure(is_awaited || self.imports.contains_key(name), || {
+                format!("{name:?} keeps the expired \"{}\"", entry.escape_ascii())
+            });
         }
         // `stray_page` follows the links of the pages.
         if let Some(heap) = self.heaps.get(&data_version) {
@@ -120,6 +122,9 @@ impl Machine {
         }
         if self.with_functions.contains(name) {
             audit.require(&generation.functions(name), "a bucket with functions");
+        }
+        if self.imports.contains_key(name) {
+            audit.require(&generation.import(name), "a bucket that is importing");
         }
         if self.is_protected(name) {
             audit.require(&generation.protected(name), "a protected bucket");

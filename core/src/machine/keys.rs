@@ -12,6 +12,7 @@
 //! 01 | group | generation | 'f' | bucket name           a bucket's functions, see `machine::functions`
 //! 01 | group | generation | 'g' | bucket name           the protection of the bucket, see `machine::protection`
 //! 01 | group | generation | 'h' | history | …           a value record that a change has replaced, see `machine::history`
+//! 01 | group | generation | 'i' | bucket name           the import of the bucket, see `machine::imports`
 //! 01 | group | generation | 'l' | history | …           the leases of a keyspace, see `machine::keyspace`
 //! 01 | group | generation | 'm'                         the members, in the system group
 //! 01 | group | generation | 'p' | data version          nothing: the keys with this data version, or of this history, are still to be purged
@@ -70,6 +71,8 @@ pub const KIND_EXPIRY: u8 = b'e';
 pub(crate) const KIND_FUNCTIONS: u8 = b'f';
 /// The kind of the mark of a protected bucket.
 pub(crate) const KIND_PROTECTED: u8 = b'g';
+/// The kind of the record of an import.
+pub(crate) const KIND_IMPORT: u8 = b'i';
 /// The kind of the members' record.
 pub const KIND_MEMBERS: u8 = b'm';
 /// The kind of the mark of a dropped or emptied bucket.
@@ -259,6 +262,11 @@ impl Generation {
     /// Returns the key of a bucket's functions.
     pub(crate) fn functions(&self, name: &BucketName) -> Bytes {
         self.0.byte(KIND_FUNCTIONS).joined(name.as_bytes()).into()
+    }
+
+    /// Returns the key of the record of a bucket's import.
+    pub(crate) fn import(&self, name: &BucketName) -> Bytes {
+        self.0.byte(KIND_IMPORT).joined(name.as_bytes()).into()
     }
 
     /// Returns the key of the mark of a protected bucket.

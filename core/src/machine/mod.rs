@@ -20,6 +20,7 @@
 //! - `collections` stores the pages of collections, and removes unused ones.
 //! - `pieces` stages the parts of a large command until the last one has come.
 //! - `history` keeps and reads the past of buckets.
+//! - `imports` makes a bucket the replica of another store.
 //! - `protection` refuses to drop or empty a protected bucket.
 //! - `read` and `scan` answer reads.
 //! - `feed` has the changes for watchers.
@@ -45,6 +46,7 @@ mod feed;
 mod fields;
 mod functions;
 mod history;
+mod imports;
 pub mod keys;
 mod keyspace;
 mod next_expiry;
@@ -56,8 +58,6 @@ mod quorum_loss;
 mod read;
 mod record;
 pub(crate) mod reply;
-mod reply_entries;
-mod reply_sizes;
 pub(crate) mod rounds;
 mod scan;
 mod sessions;
@@ -86,6 +86,7 @@ pub(crate) use functions::check_functions_record;
 pub(crate) use history::{
     Export, Histories, History, PastScan, check_changes_record, check_replaced_record, steps_with_walls_ahead,
 };
+pub(crate) use imports::check_import_record;
 pub(crate) use keyspace::check_lease_record;
 pub(crate) use pending::{MemoryBounds, Writable};
 pub(crate) use protection::check_protection_record;

@@ -1,6 +1,6 @@
 //! The time at which the next key expires, for each bucket.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::codec::DecodeError;
@@ -18,6 +18,8 @@ use crate::types::Version;
 pub(super) struct NextExpiries {
     /// By the buckets' data versions.
     by_bucket: BTreeMap<Version, u64>,
+    /// The buckets in which nothing is due, because they are [importing](super::imports).
+    pub paused: BTreeSet<Version>,
 }
 
 impl NextExpiries {
@@ -46,7 +48,11 @@ impl NextExpiries {
 
     /// Returns the earliest time at which a key may expire.
     pub(super) fn first_ms(&self) -> Option<u64> {
-        self.by_bucket.values().min().copied()
+        self.running().map(|(_, first_ms)| *first_ms).min()
+    }
+
+    fn running(&self) -> impl Iterator<Item = (&Version, &u64)> {
+        self.by_bucket.iter().filter(|(data_version, _)| !self.paused.contains(data_version))
     }
 
     /// Notes an entry that a bucket's index has now.
@@ -76,7 +82,7 @@ impl NextExpiries {
     /// Returns the buckets in which keys may have expired at `clock_ms`, in order, each with its
     /// time.
     pub(super) fn until(&self, clock_ms: u64) -> Vec<(Version, u64)> {
-        let due = self.by_bucket.iter().filter(|(_, first_ms)| **first_ms <= clock_ms);
+        let due = self.running().filter(|(_, first_ms)| **first_ms <= clock_ms);
         due.map(|(&data_version, &first_ms)| (data_version, first_ms)).collect()
     }
 }

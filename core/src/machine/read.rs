@@ -38,6 +38,7 @@ pub(crate) struct Catalog {
     pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
     pub(super) histories: Arc<Histories>,
     pub(super) protected: Arc<BTreeMap<BucketName, super::protection::Protection>>,
+    pub(super) imports: Arc<super::imports::Imports>,
     pub(super) key_counts: KeyCounts,
     pub(super) walls_ahead_ms: i64,
     /// The sizes of the buckets with a bound, by data version.
@@ -60,6 +61,7 @@ impl Machine {
             buckets: Arc::clone(&self.buckets),
             histories: Arc::clone(&self.histories),
             protected: Arc::clone(&self.protected),
+            imports: Arc::clone(&self.imports),
             key_counts: self.key_counts.clone(),
             walls_ahead_ms: self.meta.stamp.walls_ahead_ms,
             sizes: self.sizes.counted(),
@@ -132,7 +134,7 @@ impl Catalog {
 
     /// Returns the time up to which expired keys do not exist, even if the store still has them.
     pub(super) fn hidden_ms(&self, name: &BucketName) -> u64 {
-        self.histories.get(name).map_or(self.clock_ms, |history| history.hidden_ms)
+        self.histories.get(name).map_or(self.frozen_ms(name).unwrap_or(self.clock_ms), |history| history.hidden_ms)
     }
 
     pub(super) fn data_of(&self, name: &BucketName) -> Result<DataPrefix, Error> {

@@ -70,7 +70,7 @@ impl Machine {
             // A restore passes through all past states, and writes each current key once more. The
             // last parts of a collection may add nothing to its size.
             let may_exceed = history.is_some() || self.heaps.contains_key(&bucket.data_version());
-            let is_full = is_full && !(may_exceed && is_unfinished(name));
+            let is_full = is_full && !(may_exceed && is_unfinished(name) && !self.imports.contains_key(name));
             Some((name.clone(), BucketBound { max_bytes, is_full }))
         };
         self.buckets.iter().filter_map(bound).collect()

@@ -16,8 +16,8 @@ use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History, Schedule};
 use crate::machine::keys::{
     self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES,
-    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_LEASES, KIND_PIECE, KIND_PROTECTED, KIND_REPLACED, KIND_ROUND,
-    KIND_SESSION, StoreRange,
+    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_IMPORT, KIND_LEASES, KIND_PIECE, KIND_PROTECTED, KIND_REPLACED,
+    KIND_ROUND, KIND_SESSION, StoreRange,
 };
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
@@ -75,6 +75,7 @@ pub struct Machine {
     pub(super) former_names: Option<Bytes>,
     pub(super) with_functions: BTreeSet<BucketName>,
     pub(super) protected: Arc<BTreeMap<BucketName, super::protection::Protection>>,
+    pub(super) imports: Arc<super::imports::Imports>,
     /// A restore applies no further command once this bucket has this version. No replica has one.
     pub(crate) halt: Option<(BucketName, Version)>,
     pub(super) pieces: StagedPieces,
@@ -120,6 +121,7 @@ impl Machine {
             former_names: None,
             with_functions: BTreeSet::new(),
             protected: Arc::default(),
+            imports: Arc::default(),
             halt: None,
             pieces: StagedPieces::default(),
             has_rounds: false,
@@ -226,6 +228,7 @@ impl Machine {
         self.load_heaps(reader)?;
         self.load_functions(reader)?;
         self.load_protected(reader)?;
+        self.load_imports(reader)?;
         self.load_pieces(reader)?;
         self.has_rounds = !read_kind(reader, self.generation(), KIND_ROUND)?.is_empty();
         self.load_members(reader)
@@ -374,6 +377,7 @@ impl Machine {
         ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
         ranges.extend(self.with_functions.first().map(|_| generation.kind_range(KIND_FUNCTIONS)));
         ranges.extend(self.protected.first_key_value().map(|_| generation.kind_range(KIND_PROTECTED)));
+        ranges.extend(self.imports.first_key_value().map(|_| generation.kind_range(KIND_IMPORT)));
         ranges.extend((!self.pieces.is_empty()).then(|| generation.kind_range(KIND_PIECE)));
         ranges.extend(self.has_rounds.then(|| generation.kind_range(KIND_ROUND)));
         ranges
@@ -426,6 +430,7 @@ impl Machine {
         self.former_names = None;
         self.with_functions.clear();
         self.protected = Arc::default();
+        self.imports = Arc::default();
         self.pieces = StagedPieces::default();
         self.purge = PurgePosition::at_start();
         self.recent_changes = RecentChanges::after(self.meta.version);

@@ -13,6 +13,7 @@ pub mod keyspace;
 mod needs;
 mod owner;
 mod read;
+pub(crate) mod replication;
 mod reply;
 mod request;
 mod transaction;

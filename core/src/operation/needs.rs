@@ -6,6 +6,7 @@ use super::keyspace::{ImportStep, KeyspaceWrite};
 use super::typed::{Operation, ReadOp, Write};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::name::{BucketName, Key};
+use crate::operation::replication::ReplicationStep;
 use crate::small_limits::{REPLY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::system::Permission;
 
@@ -36,7 +37,7 @@ impl Write {
             Write::Delete { .. } => "delete",
             // The writes of leases change when keys expire.
             Write::Expire { .. } | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => "expire",
-            Write::Batch { .. } | Write::Load { .. } => "batch",
+            Write::Batch { .. } | Write::Load { .. } | Write::Replicate { .. } => "batch",
             Write::Txn { .. } | Write::Transaction(_) | Write::Edits(_) | Write::Keyspace(Of::Transaction { .. }) => {
                 "txn"
             }
@@ -84,6 +85,7 @@ impl Write {
             | Write::Transaction(_)
             | Write::Edits(_)
             | Write::Load { .. }
+            | Write::Replicate { .. }
             | Write::SetFunctions { .. }
             | Write::Keyspace(Of::Transaction { .. } | Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => {
                 Some(Permission::Write)
@@ -118,7 +120,10 @@ impl Write {
             | Write::Txn { .. }
             | Write::Transaction(_)
             | Write::Keyspace(Of::Transaction { .. }) => in_bucket_if(self.any_op(BatchOp::adds_data)),
-            Write::Edits(edits) => in_bucket_if(edits.adds_data),
+            Write::Edits(edits) | Write::Replicate { step: ReplicationStep::Edit { edits, .. }, .. } => {
+                in_bucket_if(edits.adds_data)
+            }
+            Write::Replicate { step, .. } => in_bucket_if(matches!(step, ReplicationStep::Load { .. })),
             Write::Keyspace(Of::Import { step, .. }) => {
                 in_bucket_if(matches!(step, ImportStep::Keys { .. } | ImportStep::Changes(_)))
             }
@@ -158,6 +163,7 @@ impl Write {
             | Write::Replay { .. }
             | Write::Edits(_)
             | Write::Load { .. }
+            | Write::Replicate { .. }
             | Write::SetFunctions { .. }
             | Write::Keyspace(Of::Create { .. } | Of::Compact { .. } | Of::Import { .. })
             | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => 0,
@@ -200,7 +206,7 @@ impl Write {
 }
 
 impl BatchOp {
-    fn adds_data(&self) -> bool {
+    pub(super) fn adds_data(&self) -> bool {
         match self {
             BatchOp::Put { .. } | BatchOp::Replace { .. } | BatchOp::Append { .. } | BatchOp::Increment { .. } => true,
             BatchOp::Delete { .. } | BatchOp::DeleteRange { .. } | BatchOp::Expire { .. } | BatchOp::Get { .. } => {
@@ -227,6 +233,7 @@ impl ReadOp {
             | ReadOp::Export { bucket }
             | ReadOp::Functions { bucket }
             | ReadOp::Protected { bucket }
+            | ReadOp::Imports { bucket }
             | ReadOp::Growing { bucket }
             | ReadOp::Elements { bucket, .. }
             | ReadOp::Keyspace { bucket, .. } => Some(bucket),
@@ -247,7 +254,7 @@ impl ReadOp {
         let least = match self {
             ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Histories { .. } => 0,
             ReadOp::ScanEnd { .. } | ReadOp::Members | ReadOp::ChangesEnd => 0,
-            ReadOp::Protected { .. } | ReadOp::Growing { .. } => 0,
+            ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } => 0,
             ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
                 keys.len() * MISSING_KEY_BYTES
             }

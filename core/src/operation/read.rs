@@ -165,6 +165,12 @@ pub enum ReadOp {
         /// The bucket.
         bucket: BucketName,
     },
+    /// Lists the importing buckets of a group. Returns [`Reply::Entries`], each with the name of a bucket and its
+    /// [`ImportInfo`](super::replication::ImportInfo).
+    Imports {
+        /// The only bucket whose progress is returned.
+        bucket: BucketName,
+    },
     /// Lists the protected buckets of a group. Returns [`Reply::Buckets`], without counts.
     Protected {
         /// Any bucket of the group. It need not exist.

@@ -10,6 +10,7 @@ use super::{Moment, Transaction};
 use crate::collection::Edits;
 use crate::collection::parts::Parts;
 use crate::name::{BucketName, Key, KeyRange};
+use crate::operation::replication::{ReplicationStep, Token};
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::system::{BackupChange, BackupSetting, SystemWrite};
 use crate::types::{GroupId, Version};
@@ -246,6 +247,13 @@ pub enum Write {
         former: Version,
         /// Only the interpreter of tasks knows their meaning. Empty: the bucket has none afterwards.
         functions: Bytes,
+    },
+    /// A step of an import from a running Redis. Returns [`Reply::Txn`].
+    Replicate {
+        /// The step is refused if its import has another one.
+        token: Token,
+        /// The step.
+        step: ReplicationStep,
     },
     /// Protects the bucket from being dropped, replaced or emptied, or lifts that. Returns [`Reply::Put`].
     Protect {

@@ -31,6 +31,7 @@ impl Display for Command {
             }
             Write::Protect { is_protected: true } => write!(f, "protect bucket {bucket}"),
             Write::Protect { is_protected: false } => write!(f, "lift the protection of bucket {bucket}"),
+            Write::Replicate { .. } => write!(f, "a step of the import into {bucket}"),
             Write::ChangeBackup(change) => write!(f, "{change}"),
             Write::SetBackup { setting } if setting.place.is_empty() => write!(f, "end the continuous backup"),
             Write::SetBackup { setting } => {

@@ -11,6 +11,7 @@ use crate::types::Version;
 
 const FUTURE_VERSION: &str = "the bucket has not reached ";
 const NO_HISTORY: &str = "there is no history of ";
+const IMPORTING: &str = ", and takes no writes before the switch: ";
 const KEY_NOT_FOUND: &str = "the key does not exist";
 const LEASE_NOT_FOUND: &str = "the lease does not exist";
 const REPLY_NOT_KEPT: &str = "the write was applied, but its reply was too large to be kept for a second attempt";
@@ -25,6 +26,8 @@ pub enum Reason {
     FutureVersion,
     /// The bucket has no history.
     NoHistory,
+    /// The bucket follows another store, and takes no other writes.
+    Importing,
     /// The write was applied, but a repeated attempt cannot get its reply.
     ReplyLost,
     /// Only keyspaces have this error.
@@ -37,6 +40,7 @@ impl Reason {
         Some(match error.plain() {
             Error::Refused(why) if why.starts_with(FUTURE_VERSION) => Reason::FutureVersion,
             Error::Refused(why) if why.starts_with(NO_HISTORY) => Reason::NoHistory,
+            Error::Refused(why) if why.starts_with("bucket \"") && why.contains(IMPORTING) => Reason::Importing,
             Error::Refused(why) if why == LEASE_EXISTS => Reason::Keyspace(Refusal::LeaseExists),
             Error::NotFound(why) if why == KEY_NOT_FOUND => Reason::Keyspace(Refusal::KeyNotFound),
             Error::NotFound(why) if why == LEASE_NOT_FOUND => Reason::Keyspace(Refusal::LeaseNotFound),
@@ -57,6 +61,14 @@ impl Error {
     /// Returns the same for a task.
     pub(crate) fn receipt_lost() -> Error {
         Error::DataLoss(REPLY_LOST.to_owned())
+    }
+
+    /// Returns the refusal of a write to a bucket that is importing.
+    pub(crate) fn importing(bucket: &BucketName, source: &str) -> Error {
+        Error::Refused(format!(
+            "bucket {:?} follows {source}{IMPORTING}stop `drey import` with Ctrl-C, or run it again with --once",
+            bucket.as_str()
+        ))
     }
 
     /// Returns the [`Error::Refused`] with the code `future_version`.
@@ -85,7 +97,7 @@ impl Refusal {
     pub fn of(error: &Error) -> Option<Refusal> {
         match Reason::of(error)? {
             Reason::Keyspace(refusal) => Some(refusal),
-            Reason::FutureVersion | Reason::NoHistory | Reason::ReplyLost => None,
+            Reason::FutureVersion | Reason::NoHistory | Reason::Importing | Reason::ReplyLost => None,
         }
     }
 

@@ -70,6 +70,8 @@ pub enum ExtendedRead {
     Protected,
     #[doc(hidden)]
     Growing,
+    #[doc(hidden)]
+    Imports,
 }
 
 codec! {
@@ -85,6 +87,7 @@ codec! {
         8: Functions,
         9: Protected,
         10: Growing,
+        11: Imports,
     }
 }
 
@@ -118,6 +121,7 @@ mirror! {
         | typed::ReadOp::Export { .. }
         | typed::ReadOp::Functions { .. }
         | typed::ReadOp::Protected { .. }
+        | typed::ReadOp::Imports { .. }
         | typed::ReadOp::Growing { .. }
         | typed::ReadOp::Elements { .. }
         | typed::ReadOp::Keyspace { .. }) => {
@@ -169,6 +173,7 @@ impl ExtendedRead {
             ExtendedRead::Export => typed::ReadOp::Export { bucket },
             ExtendedRead::Functions => typed::ReadOp::Functions { bucket },
             ExtendedRead::Protected => typed::ReadOp::Protected { bucket },
+            ExtendedRead::Imports => typed::ReadOp::Imports { bucket },
             ExtendedRead::Growing => typed::ReadOp::Growing { bucket },
             ExtendedRead::Changes { read } => typed::ReadOp::StoredChanges(Box::new(ChangesRead { bucket, ..read })),
             ExtendedRead::Keyspace(read) => typed::ReadOp::of_keyspace(bucket, read),
@@ -188,6 +193,7 @@ impl ExtendedRead {
             typed::ReadOp::Export { .. } => ExtendedRead::Export,
             typed::ReadOp::Functions { .. } => ExtendedRead::Functions,
             typed::ReadOp::Protected { .. } => ExtendedRead::Protected,
+            typed::ReadOp::Imports { .. } => ExtendedRead::Imports,
             typed::ReadOp::Growing { .. } => ExtendedRead::Growing,
             typed::ReadOp::StoredChanges(read) => ExtendedRead::Changes { read: *read },
             typed::ReadOp::Keyspace { read, .. } => ExtendedRead::Keyspace(*read),

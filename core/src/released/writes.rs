@@ -116,6 +116,7 @@ mirror! {
         | typed::Write::Load { .. }
         | typed::Write::SetFunctions { .. }
         | typed::Write::Protect { .. }
+        | typed::Write::Replicate { .. }
         | typed::Write::SetBackup { .. } | typed::Write::ChangeBackup(_)) => {
             let (key, value) = (Key::unchecked(Bytes::new()), write.to_tagged());
             Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false }

@@ -3,6 +3,7 @@
 use crate::knobs::Knob;
 use crate::machine::Extent;
 use crate::operation::keyspace::KeyspaceWrite;
+use crate::operation::replication::ReplicationStep;
 use crate::operation::typed::{Command, Write};
 use crate::small_limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
 
@@ -30,7 +31,9 @@ impl Cost {
         use KeyspaceWrite::{Compact, Create, Grant, Import, Renew, Revoke, Transaction};
         let cost = Cost { bytes: command.encoded_len(), items: 0, depends_on_data: false };
         match &command.write {
+            Write::Replicate { step: ReplicationStep::Load { .. }, .. } => Cost { depends_on_data: true, ..cost },
             Write::Batch { .. }
+            | Write::Replicate { .. }
             | Write::Txn { .. }
             | Write::Transaction(_)
             | Write::Edits(_)

@@ -20,14 +20,14 @@ use crate::codec::{Cursor, DecodeError};
 use crate::limits::KEY_BYTES_MAX;
 use crate::machine::keys::{
     Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
-    KIND_HISTORY, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_PROTECTED, KIND_REPLACED, KIND_ROUND, KIND_SESSION,
-    take_number,
+    KIND_HISTORY, KIND_IMPORT, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_PROTECTED, KIND_REPLACED, KIND_ROUND,
+    KIND_SESSION, take_number,
 };
 use crate::machine::pieces::check_piece_record;
 use crate::machine::rounds::links::check_round_record;
 use crate::machine::{
     Bucket, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record, check_functions_record,
-    check_heap_record, check_lease_record, check_protection_record, check_replaced_record, keys,
+    check_heap_record, check_import_record, check_lease_record, check_protection_record, check_replaced_record, keys,
 };
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
@@ -226,6 +226,7 @@ impl Staging {
                 KIND_FORMER_NAMES if key.len() == 1 => {}
                 KIND_FUNCTIONS => _ = check_functions_record(&key[1..], value.clone())?,
                 KIND_PROTECTED => _ = check_protection_record(&key[1..], &value)?,
+                KIND_IMPORT => _ = check_import_record(&key[1..], &value)?,
                 KIND_ROUND => check_round_record(&key[1..], value.clone())?,
                 KIND_PIECE => _ = check_piece_record(&key[1..], &value)?,
                 KIND_DATA => self.check_value(&key, value.clone(), &records)?,

@@ -131,6 +131,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         | ReadOp::Export { .. }
         | ReadOp::Functions { .. }
         | ReadOp::Protected { .. }
+        | ReadOp::Imports { .. }
         | ReadOp::Growing { .. }
         | ReadOp::Elements { .. }
         | ReadOp::Keyspace { .. } => {

@@ -208,7 +208,12 @@ impl ShardHandle {
     ) {
         let has_served = &self.node.shared.has_served;
         // A node asks for these itself.
-        let is_own = || matches!(operation, Operation::Status | Operation::Read(_, _, ReadOp::Growing { .. }));
+        let is_own = || {
+            matches!(
+                operation,
+                Operation::Status | Operation::Read(_, _, ReadOp::Growing { .. } | ReadOp::Imports { .. })
+            )
+        };
         if !has_served.load(Ordering::Relaxed) && !is_own() {
             has_served.store(true, Ordering::Relaxed);
         }

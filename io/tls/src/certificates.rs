@@ -8,7 +8,7 @@ use std::time::SystemTime;
 use ring::digest;
 use rustls::client::Resumption;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
@@ -36,6 +36,8 @@ pub struct Certificates {
     /// The fingerprint of the files when they were last read.
     seen: Mutex<Fingerprint>,
     current: RwLock<Current>,
+    /// The name to ask another product's server for, instead of its host.
+    pub(crate) server_name: Option<ServerName<'static>>,
 }
 
 type Fingerprint = Vec<u8>;
@@ -62,7 +64,17 @@ impl Certificates {
         }
         let fingerprint = files.fingerprint()?;
         let current = Current::of(&files, fingerprint.clone())?;
-        Ok(Certificates { files, seen: Mutex::new(fingerprint), current: RwLock::new(current) })
+        Ok(Certificates { files, seen: Mutex::new(fingerprint), current: RwLock::new(current), server_name: None })
+    }
+
+    /// Returns settings that never change.
+    pub(crate) fn of_foreign(
+        client: ClientConfig,
+        server_name: Option<ServerName<'static>>,
+    ) -> Result<Certificates, TlsError> {
+        let mut certificates = Certificates { server_name, ..Certificates::open(CertificateFiles::default())? };
+        certificates.current.get_mut().unwrap_or_else(PoisonError::into_inner).client = Some(Arc::new(client));
+        Ok(certificates)
     }
 
     /// Reads the files of a node, which needs a certificate.

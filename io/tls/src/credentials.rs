@@ -27,7 +27,7 @@ impl Credentials {
             Credentials::Secret(keyring) => Ok((keyring.client(), Keyring::member_name())),
             Credentials::Certificates(certificates) => {
                 let config = certificates.client().ok_or_else(|| TlsError::Files(NO_CA.to_owned()))?;
-                Ok((config, host(address)?))
+                Ok((config, certificates.server_name.clone().map_or_else(|| host(address), Ok)?))
             }
         }
     }

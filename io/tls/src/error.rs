@@ -46,6 +46,7 @@ pub fn explain_certificates(error: &Error) -> Option<String> {
     let cause = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     let why = match cause {
         rustls::Error::InvalidCertificate(wrong) => return Some(explain_certificate(wrong)),
+        rustls::Error::Other(other) if other.0.is::<crate::foreign::Rejection>() => return Some(other.to_string()),
         rustls::Error::AlertReceived(alert) => match alert {
             Alert::UnknownCA | Alert::DecryptError | Alert::BadCertificate | Alert::CertificateUnknown => {
                 "it does not accept this side's certificate: is that from the CA in its --tls-ca?"
@@ -55,6 +56,7 @@ pub fn explain_certificates(error: &Error) -> Option<String> {
                 "it does not accept this side's certificate, which is for another purpose"
             }
             Alert::CertificateRequired => "it needs a client certificate: set --tls-cert and --tls-key",
+            Alert::HandshakeFailure => "it uses an incompatible version of TLS, or wants --tls-cert and --tls-key",
             Alert::NoApplicationProtocol => "it speaks another protocol inside TLS",
             _ => "it uses an incompatible version of TLS",
         },

@@ -12,6 +12,7 @@ mod authority;
 mod certificates;
 mod credentials;
 mod error;
+mod foreign;
 mod holder;
 mod issue;
 mod keyring;
@@ -27,6 +28,12 @@ pub use issue::{Ca, Issued, Subject};
 pub use keyring::{Keyring, TlsError};
 pub use secret::{ClusterSecret, SecretError, SecretSource};
 pub use token::{derive_token, generate_token, hash_token, is_generated_token};
+
+/// Items that only drey's own crates need. They may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::foreign::{ForeignTls, OptionNames};
+}
 
 /// The maximum size of a file. All public authorities together take less than a tenth of it.
 const FILE_BYTES_MAX: usize = 4 << 20;

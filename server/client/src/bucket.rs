@@ -7,7 +7,7 @@ use crate::logic::Kind;
 use crate::proto::{
     BatchRequest, BatchResponse, CollectionPart, Condition, DeleteRangeRequest, DeleteRangeResponse, DeleteRequest,
     DeleteResponse, Entry, ExpireRequest, ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, KeyRange,
-    LoadRequest, PutRequest, PutResponse, ReadMode, TxnRequest, TxnResponse,
+    LoadRequest, PutRequest, PutResponse, ReadMode, ReplicateRequest, ReplicateResponse, TxnRequest, TxnResponse,
 };
 use crate::sessions::has_request_id;
 use crate::transport::Stubs;
@@ -17,6 +17,7 @@ use std::time::Duration;
 
 // All writes to a bucket can have ids.
 has_request_id!(PutRequest, DeleteRequest, DeleteRangeRequest, ExpireRequest, BatchRequest, TxnRequest, LoadRequest);
+has_request_id!(ReplicateRequest);
 
 /// A bucket of a cluster: a separate namespace for keys. Made by [`Client::bucket`]. Clones are
 /// cheap.
@@ -334,4 +335,14 @@ pub(crate) fn kind_of(read: ReadMode) -> Kind {
         ReadMode::Linearizable => Kind::Read,
         ReadMode::Local => Kind::LocalRead,
     }
+}
+
+/// Sends a step of an import from a running Redis.
+///
+/// # Errors
+/// As [`Bucket::put`]. Commands are also refused if an earlier attempt has applied them.
+pub async fn replicate(bucket: &Bucket, request: ReplicateRequest) -> Result<ReplicateResponse, Error> {
+    let request = ReplicateRequest { bucket: bucket.name.clone(), ..request };
+    let call = |mut stubs: Stubs, request| async move { stubs.buckets.replicate(request).await };
+    bucket.client.write(&bucket.name, request, call).await
 }

@@ -38,6 +38,8 @@ mod released;
 /// For drey's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    #[cfg(feature = "transport")]
+    pub use crate::bucket::replicate;
     pub use crate::released::Cause;
 }
 

@@ -1,14 +1,15 @@
 //! The calls on buckets.
 
 use drey_client::proto::{
-    Bucket, CreateBucketRequest, CreateBucketResponse, DescribeBucketRequest, DropBucketRequest, DropBucketResponse,
-    ListBucketsRequest, ListBucketsResponse, ProtectRequest, ProtectResponse,
+    Bucket, BucketImport, CreateBucketRequest, CreateBucketResponse, DescribeBucketRequest, DropBucketRequest,
+    DropBucketResponse, ListBucketsRequest, ListBucketsResponse, ProtectRequest, ProtectResponse,
 };
+use drey_core::internal::replication::ImportInfo;
 use drey_core::name::BucketName;
 use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
 use drey_service::internal::counts::{self, Described, KeyCount};
-use drey_service::internal::protection;
+use drey_service::internal::{imports, protection};
 use drey_service::{Call, history, json};
 
 use crate::convert;
@@ -38,16 +39,19 @@ pub(crate) async fn describe(call: &Call, request: DescribeBucketRequest) -> Res
     let name = BucketName::new(request.name)?;
     let info = buckets::describe(call, name.clone()).await?;
     let is_protected = !counts::protected(call, [&name]).await?.is_empty();
-    Ok(bucket(counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?), is_protected))
+    let importing = imports::among(call, [&name]).await?.remove(&name).map(import);
+    let count = counts::of_bucket(call, &info).await;
+    Ok(Bucket { importing, ..bucket(count, (info, history::describe(call, name).await?), is_protected) })
 }
 
 /// `Buckets.List`.
 pub(crate) async fn list(call: &Call, request: ListBucketsRequest) -> Result<ListBucketsResponse, Error> {
     let found = counts::list(call, &request.prefix).await?;
     let protected = counts::protected(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
+    let mut imports = imports::among(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
     let describe = |(count, described): (KeyCount, Described)| {
         let is_protected = protected.contains(&described.0.name);
-        bucket(count, described, is_protected)
+        Bucket { importing: imports.remove(&described.0.name).map(import), ..bucket(count, described, is_protected) }
     };
     Ok(ListBucketsResponse { buckets: found.into_iter().map(describe).collect() })
 }
@@ -70,5 +74,18 @@ fn bucket(count: KeyCount, (info, history): Described, is_protected: bool) -> Bu
         created_version: info.created_version.0,
         history: history.map(json::history::message),
         is_protected,
+        importing: None,
+    }
+}
+
+fn import(info: ImportInfo) -> BucketImport {
+    BucketImport {
+        is_abandoned: info.is_abandoned(),
+        idle_ms: info.idle_ms,
+        source: info.import.source,
+        staged_for: info.import.staged_for.map(|name| name.to_string()),
+        claim: info.import.token.claim,
+        sequence: info.import.token.sequence,
+        progress: info.import.progress,
     }
 }

@@ -49,7 +49,16 @@ pub(crate) async fn serve(call: IncomingCall<'_>) -> Result<ResponseBody, Refusa
 pub(crate) fn has_values(path: &str) -> bool {
     matches!(
         path.strip_prefix("/drey.v1."),
-        Some("Kv/Put" | "Kv/Delete" | "Kv/Expire" | "Kv/Batch" | "Kv/Txn" | "Kv/Load" | "Buckets/Import")
+        Some(
+            "Kv/Put"
+                | "Kv/Delete"
+                | "Kv/Expire"
+                | "Kv/Batch"
+                | "Kv/Txn"
+                | "Kv/Load"
+                | "Buckets/Import"
+                | "Buckets/Replicate"
+        )
     )
 }
 
@@ -78,6 +87,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Buckets/Protect" => call.unary(buckets::protect).await,
         "/drey.v1.Buckets/LargestKeys" => call.unary(largest::largest_keys).await,
         "/drey.v1.Buckets/Import" => call.unary(import::import).await,
+        "/drey.v1.Buckets/Replicate" => call.unary(import::replicate).await,
 
         "/drey.v1.Cluster/Status" => call.unary(status::of_member).await,
         "/drey.v1.Cluster/Activity" => call.unary(activity).await,

@@ -1,9 +1,12 @@
-//! The calls of imports: `Buckets.Import` and `Kv.Load`.
+//! The calls of imports: `Buckets.Import`, `Buckets.Replicate` and `Kv.Load`.
 
 use bytes::Bytes;
 use drey_client::proto::import_request::{Key as ImportedKey, Lease as ImportedLease, Step};
-use drey_client::proto::{BatchRequest, BatchResponse, ImportRequest, ImportResponse, RequestId};
-use drey_core::internal::{Command, Reason, Reply, Write};
+use drey_client::proto::{
+    BatchRequest, BatchResponse, ImportRequest, ImportResponse, ReplicateRequest, ReplicateResponse, RequestId,
+};
+use drey_core::internal::replication::{ReplicationStep, Token, staged_name};
+use drey_core::internal::{Command, Parts, Reason, Reply, Write};
 use drey_core::limits::ENTRY_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::keyspace::{ImportStep, ImportedChange, Lease};
@@ -11,6 +14,7 @@ use drey_core::operation::{Entry, KeyValue, ReadMode};
 use drey_core::protobuf_fields::{contents, fields};
 use drey_core::{Error, Version};
 use drey_io::runtime;
+use drey_service::internal::{imports, kv};
 use drey_service::keyspace::Keyspace;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS, collections};
 use prost::Message;
@@ -20,6 +24,8 @@ use crate::convert;
 
 /// The most elements and strings of a load. Each takes four bytes of its write.
 const LOADED_ITEMS_MAX: usize = ENTRY_BYTES_MAX / 4;
+/// The most commands in one step of an import. Its reply can name them all without a reservation.
+const COMMANDS_MAX: usize = 4_096;
 
 pub(crate) async fn import(call: &Call, request: ImportRequest) -> Result<ImportResponse, Error> {
     let ImportRequest { bucket, source, step, version, keys, leases, first_lease } = request;
@@ -81,19 +87,53 @@ impl WriteRequest for UndecodedLoad {
     type Response = BatchResponse;
 
     fn into_command(self) -> Result<Command, Error> {
-        const ELEMENTS: usize = 3;
-        let elements = self.parts.iter().flat_map(|part| contents(part)).filter(|(number, _)| *number == ELEMENTS);
-        if elements.map(|(_, element)| 1 + fields(element).count()).sum::<usize>() > LOADED_ITEMS_MAX {
-            return Err(Error::invalid(format!("the parts have more than {LOADED_ITEMS_MAX} elements and strings")));
-        }
-        let decode = |part| Message::decode(part).map_err(|error| Error::invalid(format!("invalid part: {error}")));
-        let parts =
-            self.parts.into_iter().map(|part| collections::part_of(decode(part)?)).collect::<Result<Vec<_>, _>>()?;
-        let write = Write::Load { parts: parts.into(), is_restore: false }.checked()?;
+        let write = Write::Load { parts: decode_parts(self.parts)?, is_restore: false }.checked()?;
         Ok(Command { bucket: BucketName::new(self.bucket)?, id: convert::write_id(self.id), write })
     }
 
     fn response(reply: Reply) -> Result<BatchResponse, Error> {
         BatchRequest::response(reply)
     }
+}
+
+fn decode_parts(parts: Vec<Bytes>) -> Result<Parts, Error> {
+    const ELEMENTS: usize = 3;
+    let elements = parts.iter().flat_map(|part| contents(part)).filter(|(number, _)| *number == ELEMENTS);
+    if elements.map(|(_, element)| 1 + fields(element).count()).sum::<usize>() > LOADED_ITEMS_MAX {
+        return Err(Error::invalid(format!("the parts have more than {LOADED_ITEMS_MAX} elements and strings")));
+    }
+    let decode = |part| Message::decode(part).map_err(|error| Error::invalid(format!("invalid part: {error}")));
+    let parts = parts.into_iter().map(|part| collections::part_of(decode(part)?)).collect::<Result<Vec<_>, _>>()?;
+    Ok(parts.into())
+}
+
+/// `Buckets.Replicate`.
+pub(crate) async fn replicate(call: &Call, request: ReplicateRequest) -> Result<ReplicateResponse, Error> {
+    use drey_client::proto::replicate_request::Step;
+    let ReplicateRequest { claim, sequence, progress, source, former_claim: former, adopts_keys, .. } = request;
+    let bucket = BucketName::new(request.bucket)?;
+    let token = Token { claim, sequence };
+    let copy = request.is_staged.then(|| staged_name(&bucket, call.groups()));
+    let step = match Step::try_from(request.step).map_err(|_| Error::invalid("the step is unknown"))? {
+        Step::Heartbeat => ReplicationStep::Heartbeat,
+        Step::Claim => ReplicationStep::Claim { source, former, adopts_keys },
+        Step::Stage => ReplicationStep::Stage { copy: staged_name(&bucket, call.groups()) },
+        Step::Keys => ReplicationStep::of_ops(copy, convert::batch_ops(request.ops)?, None),
+        Step::Parts => ReplicationStep::Load { copy, parts: decode_parts(request.parts)? },
+        Step::Swap => ReplicationStep::Swap { progress },
+        Step::End => ReplicationStep::End,
+        Step::Commands if request.word_counts.is_empty() => ReplicationStep::of_ops(None, Vec::new(), Some(progress)),
+        Step::Commands => {
+            let counts = request.word_counts.iter().map(|count| *count as usize);
+            if counts.len() > COMMANDS_MAX || counts.clone().sum::<usize>() != request.words.len() {
+                return Err(Error::invalid(format!("the words must form at most {COMMANDS_MAX} commands")));
+            }
+            let mut words = request.words.into_iter();
+            let commands = counts.map(|count| words.by_ref().take(count).collect());
+            let (refused, reason) = imports::replay(call, &bucket, token, commands, progress).await?;
+            return Ok(ReplicateResponse { refused, reason });
+        }
+    };
+    let command = Command { bucket, id: convert::write_id(request.id), write: Write::Replicate { token, step } };
+    kv::write(call, command).await.map(|_| ReplicateResponse::default())
 }

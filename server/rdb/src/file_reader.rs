@@ -46,6 +46,10 @@ pub struct FileReader<R> {
     has_ended: bool,
     /// Whether the later writes are in the other files of an append-only log.
     pub is_base_of_log: bool,
+    /// The database of the commands that follow a replica's copy.
+    pub selected_database: u32,
+    /// Whether expired fields get a last millisecond instead of being skipped.
+    pub keeps_expired: bool,
 }
 
 /// Returns whether a file with this start is meant to be one of this format.
@@ -67,7 +71,16 @@ impl<R: Read> FileReader<R> {
         let mut input = Input::new(reader, Room(RECORD_BYTES_MAX));
         let magic: [u8; 9] = input.array()?;
         let version = check_version(parse(version_digits(&magic).ok_or(Error::Damaged("it is no RDB file"))?)?)?;
-        Ok(FileReader { input, version, database: 0, collection: None, has_ended: false, is_base_of_log: false })
+        Ok(FileReader {
+            input,
+            version,
+            database: 0,
+            collection: None,
+            has_ended: false,
+            is_base_of_log: false,
+            selected_database: 0,
+            keeps_expired: false,
+        })
     }
 
     /// Returns the version of the format.
@@ -87,6 +100,7 @@ impl<R: Read> FileReader<R> {
             let input = &mut self.input;
             input.room = Room(RECORD_BYTES_MAX);
             if let Some((key, mut collection)) = self.collection.take() {
+                collection.keeps_expired = self.keeps_expired;
                 let part = collection.next_part(input, now_ms)?;
                 self.collection = (!collection.is_done()).then(|| (key.clone(), collection));
                 return Ok(Some(Record::Key(key, part)));
@@ -105,6 +119,9 @@ impl<R: Read> FileReader<R> {
                 PROPERTY => {
                     let (name, value) = (input.string()?, input.string()?);
                     self.is_base_of_log |= name == "aof-base" && value == "1";
+                    if name == "repl-stream-db" {
+                        self.selected_database = value_reader::parse(&value).unwrap_or(0);
+                    }
                 }
                 code @ OPCODE_MIN.. => {
                     return Err(Error::Unknown(format!("records of type {code} in version {} of RDB", self.version)));

@@ -28,6 +28,10 @@ pub(crate) struct StreamReader {
     nodes: u64,
     /// Known after the last node.
     groups: Option<u64>,
+    /// Those of its entries, for the types that have no counters.
+    first_id: Option<Id>,
+    last_id: Id,
+    len: u64,
 }
 
 fn id_text(id: Id) -> Bytes {
@@ -44,14 +48,17 @@ fn id_in_bytes(input: &mut Input<impl Read>) -> Result<Id> {
 
 impl StreamReader {
     pub(crate) fn open(input: &mut Input<impl Read>, form: u8) -> Result<StreamReader> {
-        Ok(StreamReader { form, nodes: input.length()?, groups: None })
+        Ok(StreamReader { form, nodes: input.length()?, groups: None, first_id: None, last_id: Id(0), len: 0 })
     }
 
     /// Reads a node, the state, or a group. Returns whether more follows.
     pub(crate) fn step(&mut self, input: &mut Input<impl Read>, elements: &mut Vec<Element>) -> Result<bool> {
         if self.nodes > 0 {
             self.nodes -= 1;
-            return node(input, elements).map(|()| true);
+            let before = elements.len();
+            node(input, elements)?;
+            self.first_id = self.first_id.or_else(|| Id::parse(&elements.get(before)?[0], 0));
+            return Ok(true);
         }
         let groups = match self.groups {
             None => self.state(input, elements).and_then(|()| input.length())?,
@@ -64,9 +71,11 @@ impl StreamReader {
         Ok(groups > 0)
     }
 
-    fn state(&self, input: &mut Input<impl Read>, elements: &mut Vec<Element>) -> Result<()> {
+    fn state(&mut self, input: &mut Input<impl Read>, elements: &mut Vec<Element>) -> Result<()> {
         let mut added = input.length()?;
         let (last, mut deleted) = (id_in_lengths(input)?, Id(0));
+        self.len = added;
+        self.last_id = last;
         if self.form >= STREAM_WITH_COUNTS {
             id_in_lengths(input)?;
             deleted = id_in_lengths(input)?;
@@ -76,9 +85,19 @@ impl StreamReader {
         Ok(())
     }
 
+    /// Estimates how many entries a group has read, as Redis and Valkey do for a file without that count. -1: unknown.
+    fn entries_until(&self, id: Id) -> i64 {
+        match self.first_id {
+            _ if self.len == 0 || id == self.last_id => self.len.cast_signed(),
+            Some(first_id) if id <= first_id => (id == first_id).into(),
+            _ => -1,
+        }
+    }
+
     fn group(&self, input: &mut Input<impl Read>, elements: &mut Vec<Element>) -> Result<()> {
         let (group, last) = (input.string()?, id_in_lengths(input)?);
-        let read = if self.form >= STREAM_WITH_COUNTS { input.length()?.cast_signed() } else { -1 };
+        let read =
+            if self.form >= STREAM_WITH_COUNTS { input.length()?.cast_signed() } else { self.entries_until(last) };
         elements.push(vec!["group".into(), group.clone(), id_text(last), text(read)]);
         let mut deliveries = BTreeMap::new();
         for _ in 0..input.length()? {

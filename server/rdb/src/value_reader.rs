@@ -23,6 +23,7 @@ pub(crate) enum Value {
 }
 
 pub(crate) struct CollectionReader {
+    pub keeps_expired: bool,
     kind: Kind,
     form: u8,
     /// The number of elements or packs that follow.
@@ -51,7 +52,7 @@ pub(crate) fn open(input: &mut Input<impl Read>, form: u8, version: u16) -> Resu
     let earliest_ms = if matches!(form, EXPIRING_HASH | EXPIRING_HASH_LISTPACK) { input.time_ms()? } else { 0 };
     let stream = (kind == Kind::Stream).then(|| StreamReader::open(input, form)).transpose()?;
     let steps = if stream.is_some() || only_pack(form).is_some() { 1 } else { input.length()? };
-    Ok(Value::Collection(CollectionReader { kind, form, steps, earliest_ms, stream }))
+    Ok(Value::Collection(CollectionReader { keeps_expired: false, kind, form, steps, earliest_ms, stream }))
 }
 
 /// Returns the container of a value that is a single string.
@@ -105,13 +106,21 @@ impl CollectionReader {
                 _ if strings.len() < width => return Err(Error::Damaged("an element is incomplete")),
                 [name, value, time] => {
                     let expires_ms = Some(parse(time)?).filter(|time| *time != 0);
-                    field(name.clone(), value.clone(), expires_ms, now_ms)
+                    self.field(name.clone(), value.clone(), expires_ms, now_ms)
                 }
                 [member, score] if self.kind == Kind::SortedSet => Some(scored(member.clone(), parse(score)?)?),
                 _ => Some(strings.to_vec()),
             });
         }
         Ok(())
+    }
+
+    fn field(&self, name: Bytes, value: Bytes, expires_ms: Option<i64>, now_ms: u64) -> Option<Element> {
+        match expires_ms.map(|expires_ms| expires_ms.saturating_sub_unsigned(now_ms)) {
+            None => Some(vec![name, value]),
+            Some(..=0) if !self.keeps_expired => None,
+            Some(ttl_ms) => Some(vec![name, value, text(ttl_ms.max(1).cast_unsigned().min(TTL_MS_MAX))]),
+        }
     }
 
     /// Reads an element that is in no pack. None if it has expired.
@@ -121,11 +130,11 @@ impl CollectionReader {
         Ok(match self.form {
             HASH | EXPIRING_HASH => {
                 let expires_ms = later_ms.map(|later_ms| self.earliest_ms.saturating_add_unsigned(later_ms));
-                field(first, input.string()?, expires_ms, now_ms)
+                self.field(first, input.string()?, expires_ms, now_ms)
             }
             EXPIRING_HASH_OF_VALKEY => {
                 let value = input.string()?;
-                field(first, value, Some(input.time_ms()?).filter(|time| *time != -1), now_ms)
+                self.field(first, value, Some(input.time_ms()?).filter(|time| *time != -1), now_ms)
             }
             ZSET => Some(scored(first, f64::from_le_bytes(input.array()?))?),
             ZSET_WITH_TEXT => Some(scored(first, score_in_text(input)?)?),
@@ -136,14 +145,6 @@ impl CollectionReader {
 
 pub(crate) fn parse<T: std::str::FromStr>(text: &[u8]) -> Result<T> {
     str::from_utf8(text).ok().and_then(|text| text.parse().ok()).ok_or(Error::Damaged("a number is invalid"))
-}
-
-fn field(name: Bytes, value: Bytes, expires_ms: Option<i64>, now_ms: u64) -> Option<Element> {
-    match expires_ms.map(|expires_ms| expires_ms.saturating_sub_unsigned(now_ms)) {
-        None => Some(vec![name, value]),
-        Some(..=0) => None,
-        Some(ttl_ms) => Some(vec![name, value, text(ttl_ms.cast_unsigned().min(TTL_MS_MAX))]),
-    }
 }
 
 fn scored(member: Bytes, score: f64) -> Result<Element> {

@@ -1,5 +1,6 @@
 //! What the Redis connections of one node share.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, LazyLock};
 
 use drey_io::internal::state_of;
@@ -16,6 +17,7 @@ pub(crate) struct NodeState {
     pub recipients: Recipients,
     pub hub: Hub,
     pub failover: Failover,
+    pub is_dumping: AtomicBool,
 }
 
 impl NodeState {

@@ -5,12 +5,14 @@ use std::borrow::Cow;
 use std::fmt;
 
 use drey_core::Error;
+use drey_core::internal::Reason;
 use drey_core::printable::printable;
 
 /// The maximum length of an unknown command in an error message, as in Redis.
 const REPEATED_CHARS_MAX: usize = 128;
 
 const NO_LEADER: &str = "CLUSTERDOWN";
+const READ_ONLY: &str = "READONLY You can't write against a read only replica.";
 
 /// An error as clients see it: a code in capital letters, then a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -59,7 +61,8 @@ impl Refusal {
 
     /// Returns the error of a transaction in which a command has met this limit.
     pub(crate) fn of_transaction(&self) -> Error {
-        Error::Refused(format!("{} (the transaction has no effects)", self.text.trim_start_matches("ERR ")))
+        let message = self.text.trim_start_matches("ERR ").trim_start_matches(READ_ONLY).trim_start();
+        Error::Refused(format!("{message} (the transaction has no effects)"))
     }
 
     /// Creates the error of a script, from a text with its code in front.
@@ -131,6 +134,7 @@ impl From<Error> for Refusal {
             };
         }
         let code = match error.plain() {
+            _ if Reason::of(&error) == Some(Reason::Importing) => READ_ONLY,
             Error::BucketNotFound(_) => "NOBUCKET",
             Error::BucketExists(_) => "BUCKETEXISTS",
             Error::NoLeader | Error::NotReady(_) => NO_LEADER,

@@ -11,7 +11,7 @@ const START_BYTES: u64 = 512;
 const GZIP_LAYERS_MAX: usize = 2;
 
 /// The command line reads these itself, twice.
-const AS_FILE: &str = "save it to a file, and name that";
+const AS_FILE: &str = "the same command without options about the format; or unpack it first";
 const UNPACK: &str = "unpack it, and import the file in it";
 
 /// The offset and the bytes that mark a kind of file, its name, and how to go on.
@@ -28,6 +28,8 @@ const OTHER_FILES: &[(usize, &[u8], &str, &str)] = &[
     (0, b"\x28\xb5\x2f\xfd", "compressed with zstd", "zstd -dc FILE | drey import -"),
     (0, b"\xfd7zXZ\0", "compressed with xz", "xz -dc FILE | drey import -"),
     (4, b"1AY&SY", "compressed with bzip2", "bzip2 -dc FILE | drey import -"),
+    (0, b"\x04\x22\x4d\x18", "compressed with lz4", "lz4 -dc FILE | drey import -"),
+    (0, b"7z\xbc\xaf\x27\x1c", "a 7-Zip archive", UNPACK),
     (256, b"\0ustar", "a tar archive", UNPACK),
     (0, b"\x1f\x8b", "compressed with gzip many times", UNPACK),
 ];

@@ -162,7 +162,7 @@ fn options_settle_ambiguous_files() {
 fn other_and_endless_files_are_named() {
     let endless = [&b"key,value\na,\""[..], &vec![b'x'; ROW_BYTES_MAX + 1]].concat();
     for (file, words) in [
-        (&b"REDIS0011\xfa"[..], "save it to a file"),
+        (&b"REDIS0011\xfa"[..], "without options about the format"),
         (&gzip(b"VALKEY080"), "RDB"),
         (b"dreyarch", "backup restore"),
         (b"PK\x03\x04", "as CSV"),

@@ -40,6 +40,7 @@ mod continuous_backup;
 mod element_edit;
 mod findings;
 pub mod identities;
+mod imports;
 pub mod json;
 mod keys;
 pub mod keyspace;
@@ -97,9 +98,14 @@ pub mod internal {
     pub use crate::metrics::rpc_counts::RpcCount;
     pub use crate::status::probes;
 
+    /// The importing state of buckets.
+    pub mod imports {
+        pub use crate::imports::{Imports, among, replay};
+    }
+
     /// The messages of tasks.
     pub mod programs {
-        pub use crate::programs::{Line, Pop, Program, Reply, Report, Wait, Watch};
+        pub use crate::programs::{Advance, Line, Pop, Program, Reply, Report, Wait, Watch};
     }
 
     /// The objects of Kubernetes, for people.

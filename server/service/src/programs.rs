@@ -50,6 +50,22 @@ pub struct Program {
     /// The `--max-request-size` of that node, if it is less than any write may have.
     #[prost(uint64, optional, tag = "13")]
     pub write_bytes_max: Option<u64>,
+    /// With this, no other field counts.
+    #[prost(message, optional, boxed, tag = "14")]
+    pub advance: Option<Box<Advance>>,
+}
+
+/// A step of an import, with commands of its source.
+#[derive(Message)]
+pub struct Advance {
+    #[prost(fixed64, tag = "1")]
+    pub claim: u64,
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub progress: Bytes,
+    #[prost(message, repeated, tag = "4")]
+    pub lines: Vec<Line>,
 }
 
 impl Program {
@@ -127,6 +143,9 @@ pub struct Report {
     /// The limit that a transaction has met. For nodes that do not know this field, each reply is an error.
     #[prost(string, optional, tag = "8")]
     pub limit: Option<String>,
+    /// The lines of an [`Advance`] that had no effect. `limit` has the error of the first.
+    #[prost(uint32, repeated, tag = "9")]
+    pub refused_lines: Vec<u32>,
 }
 
 #[derive(Message)]

@@ -1,7 +1,10 @@
 //! Moves data between buckets in the formats of Redis and etcd. The scripts `redis-files`, `redis-move` and
 //! `etcd-files` of `.ci/acceptance` have real servers.
 
+use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::path::Path;
+use std::process::Stdio;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -116,4 +119,55 @@ fn an_empty_snapshot_for_etcd_is_refused_while_another_keyspace_has_keys() {
         .json(200);
     let refusal = snapshot();
     assert!(refusal.contains("has no keys, but others have (patroni)") && !refusal.contains("blob"), "{refusal}");
+}
+
+#[test]
+fn sync_gives_a_dump_that_an_import_reads_from_a_pipe() {
+    let server = Server::start();
+    let directory = tempfile::tempdir().unwrap();
+    server.connect().check("SET text a\r\nHSET hash a b\r\nHEXPIRE hash 900 FIELDS 1 a", "+OK :1 *1 :1");
+    let mut stream = BufReader::new(TcpStream::connect(server.address()).unwrap());
+    stream.get_mut().write_all(b"REPLCONF rdb-only 1\r\nSYNC\r\n").unwrap();
+    let head: Vec<String> =
+        stream.by_ref().lines().map(Result::unwrap).filter(|line| !line.is_empty()).take(2).collect();
+    let mut dump = Vec::new();
+    stream.read_to_end(&mut dump).unwrap();
+    assert_eq!(head, ["+OK".to_owned(), format!("${}", dump.len())]);
+
+    drey(&server, directory.path(), "create copy").done();
+    let mut import =
+        command(&server.address().to_string(), ["import", "copy", "-"]).stdin(Stdio::piped()).spawn().unwrap();
+    // `redis-cli --rdb -` leaves such a mark at the end.
+    import.stdin.take().unwrap().write_all(&[&dump[..], &[b'a'; 40]].concat()).unwrap();
+    finish(import).done();
+    let compared = drey(&server, directory.path(), &format!("compare copy redis://{}", server.address()));
+    assert_eq!(compared.done().json()["keys"], 2);
+
+    std::fs::write(directory.path().join("failed.rdb"), "").unwrap();
+    assert_eq!(drey(&server, directory.path(), "import failed.rdb").code, Some(2));
+}
+
+/// drey forbids replication, so an import that follows it scans.
+#[test]
+fn a_bucket_refuses_other_writers_until_its_import_is_aborted() {
+    let server = Server::start();
+    let directory = tempfile::tempdir().unwrap();
+    let run = |line| drey(&server, directory.path(), line);
+    let mut redis = server.connect();
+    redis.check("RPUSH jobs old", ":1");
+    run("create copy").done();
+    let url = format!("redis://{}", server.address());
+    let mut import = command(&server.address().to_string(), ["import", "--follow", "copy", &url]).spawn().unwrap();
+    assert!(BufReader::new(import.stderr.take().unwrap()).lines().any(|line| line.unwrap().starts_with("caught up")));
+    import.kill().unwrap();
+    import.wait().unwrap();
+
+    redis.check("SELECT copy\r\nLLEN jobs", "+OK :1");
+    for write in ["RPUSH jobs new", "SET key 1", "FLUSHDB"] {
+        assert!(redis.request(write).starts_with("-READONLY"), "{write}");
+    }
+    let listed = String::from_utf8(run("ls").done().out).unwrap();
+    assert!(listed.contains(&format!(r#""importing":{{"source":"Redis at {}""#, server.address())), "{listed}");
+    assert_eq!(run("import --abort copy").done().json()["has_copy"], true);
+    redis.check("RPUSH jobs new", ":2");
 }

@@ -19,6 +19,7 @@ pub(crate) struct Mix {
     /// Whether faults aim at the rounds of executors.
     pub round_faults: bool,
     pub protected_fields: bool,
+    pub imports: bool,
 }
 
 /// The knobs of this thread. Dropping this restores the values of production.
@@ -40,6 +41,7 @@ impl Plan {
             keyspace: draw(350, Feature::Locks) || self.workloads.has_leases(),
             round_faults: draw(500, Feature::Hunts),
             protected_fields: draw(300, Feature::Owners) && self.older == 0,
+            imports: draw(300, Feature::Owners) && self.older == 0,
         }
     }
 

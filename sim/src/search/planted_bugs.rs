@@ -95,6 +95,9 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::ViewShowsLongJob, "no view shows a part of a long job", 1),
     (ExtraMutation::PersistWaitsForLongJob, "a persist does not wait for a long job", 1),
     (ExtraMutation::ProtectionStays, "a bucket is protected until its protection is lifted", 0),
+    (ExtraMutation::ImportedKeysExpire, "an importing bucket has the data of its offset", 0),
+    (ExtraMutation::ImportTakesOtherWrites, "an importing bucket refuses other writers", 0),
+    (ExtraMutation::ImportRepeatsSteps, "an importing bucket takes only the next step of its import", 0),
 ];
 
 /// A planted bug with a mutation of either type.

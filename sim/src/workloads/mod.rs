@@ -225,6 +225,9 @@ pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
         use collections::protected_fields::{CLIENTS, ProtectedFields};
         workloads.push((CLIENTS, Box::new(ProtectedFields::new(plan))));
     }
+    if mix.imports {
+        workloads.push((1, Box::new(collections::imports::Imports::new(plan))));
+    }
     if counts.invalid_requests > 0 {
         workloads.push((counts.invalid_requests, Box::new(invalid_requests::InvalidRequests::new(plan))));
     }

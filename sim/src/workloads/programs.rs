@@ -33,9 +33,12 @@ pub(crate) enum Verb {
     Witness,
     /// Lets a field expire after this number of milliseconds.
     ExpireField,
+    /// A step of an import. The number has its token and its offset.
+    Replicate,
 }
 
-const VERBS: [Verb; 6] = [Verb::Change, Verb::Refuse, Verb::Push, Verb::Pop, Verb::Witness, Verb::ExpireField];
+const VERBS: [Verb; 7] =
+    [Verb::Change, Verb::Refuse, Verb::Push, Verb::Pop, Verb::Witness, Verb::ExpireField, Verb::Replicate];
 
 /// The program of a task.
 #[derive(Clone, Copy, Debug)]

@@ -11,6 +11,7 @@ use crate::executor::source::Source;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::deletions::TaskPosition;
 use crate::name::Key;
+use crate::operation::replication::Token;
 use crate::types::Version;
 
 /// The writes of a task at an earlier moment.
@@ -81,9 +82,26 @@ pub trait TaskView {
 
     /// Returns the time to live of the collection that was saved last, even if that has ended it.
     fn saved_ttl_ms(&self) -> Option<u64>;
+
+    /// Makes the task a step of its bucket's import. Its writes and this progress are applied together.
+    fn advance_import(&mut self, token: Token, progress: Bytes);
+
+    /// Fails if the bucket is importing, and the task is no step of that import.
+    fn check_writable(&self) -> Result<(), Error>;
 }
 
 impl TaskView for Overlay {
+    fn advance_import(&mut self, token: Token, progress: Bytes) {
+        self.advance = Some((token, progress));
+    }
+
+    fn check_writable(&self) -> Result<(), Error> {
+        match &self.refusal_of_writes {
+            Some(error) if self.advance.is_none() => Err(error.clone()),
+            _ => Ok(()),
+        }
+    }
+
     fn begin_command(&self, time_check: TimeCheck) {
         self.source.iter().for_each(|source| source.begin_command(time_check));
     }

@@ -19,10 +19,12 @@ use super::waiters::{Waiter, Waiters};
 use crate::Version;
 use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
+use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
 use crate::machine::deletions::Deleted;
 use crate::machine::rounds::links::OF_PREDECESSOR;
 use crate::name::{Key, KeyRange};
+use crate::operation::replication::Token;
 use crate::operation::typed::{Content, Entry};
 use crate::operation::{BatchOp, Condition, Owner};
 use bound::FullBucket;
@@ -74,6 +76,10 @@ pub struct Overlay {
     /// The writes of the current task that come before those in [`Writes::by_key`].
     steps: Vec<Step>,
     pub(super) uses_collections: bool,
+    /// The error for a task that writes, if the bucket is importing.
+    refusal_of_writes: Option<Error>,
+    /// See [`TaskView::advance_import`].
+    pub(super) advance: Option<(Token, Bytes)>,
     /// Whether a task of the round has said that a key lives for ever.
     has_persisted: bool,
     /// The format of the cluster.
@@ -115,7 +121,8 @@ impl Pending {
 impl Overlay {
     pub(super) fn on(source: Source, waiters: Waiters, format: u16) -> Overlay {
         let full_bucket = source.full_bucket();
-        Overlay { source: Some(source), waiters, format, full_bucket, ..Overlay::default() }
+        let refusal_of_writes = source.refusal_of_writes();
+        Overlay { source: Some(source), waiters, format, full_bucket, refusal_of_writes, ..Overlay::default() }
     }
 
     /// All writes of keys go through here.

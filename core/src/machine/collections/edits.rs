@@ -177,7 +177,7 @@ impl Applier<'_> {
         }
         self.page_bytes = 0;
         let has_format_17 = self.has_bounds();
-        let clock = Clock::at(self.machine.clock_ms());
+        let clock = Clock { now_ms: self.machine.clock_ms(), hidden_ms: target.hidden_ms };
         let mut collection = Collection::open(opened.head, self.pages(target.data_version));
         // The log has the part instead of its edits.
         collection.edit_bytes_max = usize::MAX;

@@ -81,8 +81,10 @@ impl ElementScan {
                 entry.collection().map(|_| catalog.find_record(reader, &self.bucket, &entry.key)).transpose()?;
             let entry = match record.flatten().filter(|record| record.is_head) {
                 Some(record) => {
-                    let (key, clock) =
-                        (Key::unchecked(entry.key.clone()), Clock { now_ms: clock_ms, hidden_ms: catalog.clock_ms });
+                    let (key, clock) = (
+                        Key::unchecked(entry.key.clone()),
+                        Clock { now_ms: clock_ms, hidden_ms: catalog.hidden_ms(&self.bucket) },
+                    );
                     let part = Part { ttl_ms, ..read_part(pages, key, &record, &mut self.place, room, clock)? };
                     if part.more {
                         self.waiting.push_front(entry);

@@ -125,6 +125,13 @@ impl Applier<'_> {
                 let can_be_refused = |op: &BatchOp| !matches!(op, BatchOp::Put { .. } | BatchOp::Delete { .. });
                 Ok(target.has_history || ops.iter().any(can_be_refused))
             }
+            // An import also sets plain keys with edits.
+            Conditional::Edits(edits)
+                if self.machine.imports.contains_key(target.name)
+                    && edits.steps.iter().all(|step| matches!(step, Step::Op(_))) =>
+            {
+                Ok(true)
+            }
             Conditional::Edits(_) if path.succeeded && target.has_history => {
                 Err(Error::no_collections(target.name).into())
             }

@@ -4,22 +4,18 @@ use crate::error::Error;
 use crate::limits::LEASE_MS_MAX;
 use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::history::{History, Position};
+use crate::machine::imports::ensure;
 use crate::machine::record::{Lineage, ValueHeader, ValueRecord};
 use crate::machine::writes::limits::check_value;
 use crate::name::{BucketName, Key};
 use crate::operation::KeyValue;
-use crate::operation::keyspace::{FIRST_VERSION, ImportState, ImportStep, ImportedChange, KeyspaceWrite};
-use crate::operation::typed::{Command, Write};
+use crate::operation::keyspace::{FIRST_VERSION, ImportState, ImportStep, ImportedChange};
 use crate::small_limits::BATCH_OPS_MAX;
 use crate::types::Version;
 
 /// The group's versions continue above those of an import, and JavaScript must still be able to
 /// read them.
 const VERSION_MAX: Version = Version(1 << 50);
-
-fn ensure(holds: bool, why: &str) -> Result<(), Error> {
-    if holds { Ok(()) } else { Err(Error::Refused(format!("the import is not possible: {why}"))) }
-}
 
 impl ImportStep {
     pub(super) fn validate(&self) -> Result<(), Error> {
@@ -53,29 +49,6 @@ impl ImportStep {
 }
 
 impl Applier<'_> {
-    /// Fails for a write that would make a keyspace differ from the store that it follows.
-    pub(in crate::machine) fn check_not_imported(&self, Command { bucket, write, .. }: &Command) -> Result<(), Error> {
-        let is_allowed = || {
-            matches!(
-                write,
-                Write::Keyspace(KeyspaceWrite::Import { .. })
-                    | Write::DropBucket { .. }
-                    | Write::OpenSession
-                    | Write::Protect { .. }
-                    | Write::SetBackup { .. }
-                    | Write::ChangeBackup(_)
-            )
-        };
-        match self.machine.histories.get(bucket).and_then(History::import).is_none() || is_allowed() {
-            true => Ok(()),
-            false => Err(Error::Refused(format!(
-                "bucket {:?} follows an etcd, and takes no writes before the switch: stop `drey import` with Ctrl-C, \
-                 or run it again with --once",
-                bucket.as_str()
-            ))),
-        }
-    }
-
     pub(super) fn import(&mut self, name: &BucketName, source: u64, step: ImportStep) -> Result<(), Failure> {
         let state = self.machine.histories.get(name).and_then(History::import);
         ensure(state.is_none_or(|state| state.source == source), "the bucket follows another store")?;
@@ -110,7 +83,7 @@ impl Applier<'_> {
             }
             (ImportStep::Changes(_) | ImportStep::End, _) => ensure(false, "some keys are not copied yet")?,
         }
-        Ok(())
+        self.note_keyspace_import(name)
     }
 
     fn begin_import(&mut self, name: &BucketName, version: Version, created_ms: u64) -> Result<(), Failure> {

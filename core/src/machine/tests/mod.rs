@@ -6,6 +6,7 @@ mod codecs;
 mod delete_range;
 mod expiry;
 mod idempotency;
+mod imports;
 mod leases;
 mod limits;
 mod memory;

@@ -15,7 +15,7 @@ use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, BATCH_RANGES_MAX};
 use crate::machine::applier::{Applier, Outcome};
 use crate::machine::evaluator::Conditional;
 use crate::machine::fields::{put_count, put_keys, take_count, take_keys};
-use crate::machine::reply_entries::{put_plain_entry, take_entry};
+use crate::machine::reply::entries::{put_plain_entry, take_entry};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch_op, condition};
 use crate::name::{BucketName, Key};

@@ -110,6 +110,7 @@ impl Applier<'_> {
         }
         let data_version = bucket.data_version();
         self.writes.insert(self.machine.generation().bucket(name), None);
+        self.end_import(name)?;
         self.remove_history(name);
         self.put_functions(name, None);
         let version = self.take_version();

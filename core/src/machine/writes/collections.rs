@@ -7,7 +7,7 @@ use crate::error::Error;
 use crate::limits::EDITS_MAX;
 use crate::machine::writes::{batch_op, limits};
 
-pub(super) fn validate_edits(edits: &Edits) -> Result<(), Error> {
+pub(in crate::machine) fn validate_edits(edits: &Edits) -> Result<(), Error> {
     if edits.compare.len() + edits.steps.len() > EDITS_MAX {
         return Err(Error::invalid(format!("the commands make more than {EDITS_MAX} reads and changes of keys")));
     }
@@ -17,6 +17,6 @@ pub(super) fn validate_edits(edits: &Edits) -> Result<(), Error> {
     })
 }
 
-pub(super) fn validate_load(parts: &Parts) -> Result<(), Error> {
+pub(in crate::machine) fn validate_load(parts: &Parts) -> Result<(), Error> {
     parts.decode()?.iter().try_for_each(|part| limits::check_ttl(part.ttl_ms))
 }

@@ -11,7 +11,7 @@ use crate::codec::{Cursor, DecodeError};
 use crate::machine::applier::{Applier, NewValue, Outcome};
 use crate::machine::deletions::Deleted;
 use crate::machine::fields::take_key;
-use crate::machine::reply_entries::{put_entry, take_entry};
+use crate::machine::reply::entries::{put_entry, take_entry};
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_CONDITION, RETURN_PREVIOUS};
 use crate::machine::writes::condition;
 use crate::name::{BucketName, Key};

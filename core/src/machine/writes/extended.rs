@@ -27,6 +27,7 @@ tagged! {
         9: Protect { is_protected },
         10: SetBackup { setting },
         11: ChangeBackup(change),
+        12: Replicate { token, step },
     }
 }
 

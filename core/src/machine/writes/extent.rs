@@ -7,6 +7,7 @@ use crate::codec::Tagged;
 use crate::collection::write::Step;
 use crate::limits::ENTRY_BYTES_MAX;
 use crate::operation::keyspace::{ImportStep, KeyspaceWrite};
+use crate::operation::replication::ReplicationStep;
 use crate::operation::typed::Write;
 use crate::operation::{BatchOp, Comparison, Condition, Operand, Transaction, TransactionOp};
 use crate::small_limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX, VALUE_BYTES_MAX};
@@ -46,7 +47,7 @@ impl Extent {
             Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
                 extent.add_transaction(transaction);
             }
-            Write::Edits(edits) => {
+            Write::Edits(edits) | Write::Replicate { step: ReplicationStep::Edit { edits, .. }, .. } => {
                 for step in &edits.steps {
                     if let Step::Op(op) = step {
                         extent.see_op(op);

@@ -16,7 +16,7 @@ pub(super) fn check_keep(keep_ms: u64) -> Result<(), Error> {
 }
 
 impl Applier<'_> {
-    pub(super) fn set_history(&mut self, name: &BucketName, keep_ms: Option<u64>) -> Outcome {
+    pub(in crate::machine) fn set_history(&mut self, name: &BucketName, keep_ms: Option<u64>) -> Outcome {
         match (self.target(name)?.has_history, keep_ms) {
             (true, Some(keep_ms)) => self.history_mut(name).keep_ms = keep_ms,
             (false, Some(_)) if self.machine.heaps.contains_key(&self.target(name)?.data_version) => {

@@ -18,7 +18,7 @@
 mod batch;
 mod batch_op;
 mod bucket;
-mod collections;
+pub(super) mod collections;
 mod command_writer;
 pub(super) mod condition;
 mod delete;
@@ -194,6 +194,7 @@ impl Command {
             | Write::Load { .. }
             | Write::SetFunctions { .. }
             | Write::Protect { .. }
+            | Write::Replicate { .. }
             | Write::SetBackup { .. }
             | Write::ChangeBackup(_)) => {
                 extended::encode(write, out);
@@ -285,6 +286,7 @@ impl Write {
             Write::Load { parts, .. } => collections::validate_load(parts),
             Write::SetFunctions { functions, .. } => super::functions::validate(functions),
             Write::Protect { .. } => Ok(()),
+            Write::Replicate { token, step } => super::imports::validate(*token, step),
             Write::SetBackup { setting } => setting.validate(),
             Write::ChangeBackup(change) => change.validate(),
         }
@@ -430,6 +432,7 @@ impl Applier<'_> {
             Write::Load { parts, is_restore } => self.load_parts(name, &parts.decode()?, *is_restore),
             Write::SetFunctions { former, functions } => self.set_functions(name, *former, functions),
             Write::Protect { is_protected } => self.protect(name, *is_protected),
+            Write::Replicate { token, step } => self.replicate(name, *token, step),
             Write::SetBackup { setting } => self.edit_members(|members| members.set_backup(setting)),
             Write::ChangeBackup(change) => self.edit_members(|members| members.change_backup(change)),
         }

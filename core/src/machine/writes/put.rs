@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::machine::applier::{Applier, NewValue, Outcome, StoredValue};
 use crate::machine::fields::{take_key, take_value};
 use crate::machine::record::ValueRecord;
-use crate::machine::reply_entries::{put_entry, take_entry};
+use crate::machine::reply::entries::{put_entry, take_entry};
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_CONDITION, HAS_TTL, RETURN_PREVIOUS};
 use crate::machine::writes::condition;
 use crate::machine::writes::limits::{check_ttl, check_value};

@@ -41,7 +41,7 @@ pub(super) fn validate(name: &BucketName, to: &BucketName) -> Result<(), Error> 
 }
 
 impl Applier<'_> {
-    pub(super) fn rename_bucket(
+    pub(in crate::machine) fn rename_bucket(
         &mut self,
         name: &BucketName,
         to: &BucketName,

@@ -37,6 +37,12 @@ pub(super) fn is_unsupported(error: &object_store::Error) -> bool {
     matches!(answer_in(&error.to_string()), answer @ (_, "400" | "405" | "501") if !is_temporary(answer))
 }
 
+fn describe(cause: &(dyn Error + 'static)) -> String {
+    let mut nested =
+        std::iter::successors(cause.downcast_ref::<std::io::Error>(), |error| error.get_ref()?.downcast_ref());
+    nested.find_map(drey_tls::explain_certificates).unwrap_or_else(|| cause.to_string())
+}
+
 pub(super) fn explain(error: &object_store::Error, bucket: &str, name: &str) -> ObjectError {
     let causes = || std::iter::successors(Some(error as &dyn Error), |cause| (*cause).source());
     let transport = causes().find_map(|cause| cause.downcast_ref::<HttpError>()).map(HttpError::kind);
@@ -72,7 +78,7 @@ pub(super) fn explain(error: &object_store::Error, bucket: &str, name: &str) -> 
         ("", "") => match transport {
             Some(HttpErrorKind::Timeout) => "S3 does not answer in time".to_owned(),
             // The innermost cause has no URL.
-            Some(_) => format!("cannot reach S3: {}", causes().last().map(ToString::to_string).unwrap_or_default()),
+            Some(_) => format!("cannot reach S3: {}", causes().last().map(describe).unwrap_or_default()),
             None => "the answer of S3 cannot be read: is AWS_ENDPOINT_URL right?".to_owned(),
         },
         _ => "S3 has failed".to_owned(),

@@ -10,6 +10,7 @@
 //! - `transfers` streams objects of any size.
 
 mod client;
+mod connector;
 mod errors;
 mod settings;
 #[cfg(test)]

@@ -6,8 +6,12 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::time::Duration;
 
+use drey_tls::CertificateFiles;
+use drey_tls::internal::ForeignTls;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
-use object_store::{BackoffConfig, Certificate, ClientOptions, RetryConfig};
+use object_store::{BackoffConfig, ClientOptions, RetryConfig};
+
+use super::connector::{self, Connector};
 
 /// The variables that object_store gets, without `AWS_`.
 pub(super) const VARIABLES: [&str; 17] = [
@@ -50,7 +54,7 @@ type Values = BTreeMap<String, String>;
 pub(super) struct Settings {
     pub values: Values,
     pub endpoint: Option<String>,
-    ca_bundle: Option<String>,
+    tls: ForeignTls,
 }
 
 impl Settings {
@@ -111,30 +115,29 @@ impl Settings {
                     .to_owned(),
             );
         }
-        Ok(Settings { values, endpoint, ca_bundle: aws("ca_bundle").or_else(|| profile.remove("ca_bundle")) })
+        let ca = aws("ca_bundle").or_else(|| profile.remove("ca_bundle")).map(Into::into);
+        let options = connector::VARIABLES;
+        let tls = ForeignTls {
+            files: CertificateFiles { ca, ..CertificateFiles::default() },
+            server_name: variable(options.server_name).filter(|value| !value.is_empty()),
+            fingerprints: variable(options.fingerprint).filter(|value| !value.is_empty()),
+            options,
+        };
+        Ok(Settings { values, endpoint, tls })
     }
 
     pub(super) fn connect(&self, bucket: &str) -> Result<AmazonS3, String> {
-        // This fails if there is a provider already.
-        #[allow(deprecated, reason = "all of drey uses ring, which needs no CMake")]
-        drop(rustls::crypto::ring::default_provider().install_default());
         let is_http = self.endpoint.as_ref().is_some_and(|url| url.starts_with("http://"));
-        let mut options = ClientOptions::new()
-            .with_allow_http(is_http)
-            .with_no_system_certificates(is_http && self.values.contains_key("access_key_id"))
-            .with_connect_timeout(CONNECT_TIMEOUT)
-            .with_timeout_disabled();
-        if let Some(path) = &self.ca_bundle {
-            let pem = std::fs::read(path).map_err(|error| format!("cannot read AWS_CA_BUNDLE {path}: {error}"))?;
-            let roots = Certificate::from_pem_bundle(&pem).map_err(|_| format!("{path} has no certificates"))?;
-            options =
-                roots.into_iter().fold(options.with_no_system_certificates(true), ClientOptions::with_root_certificate);
-        }
+        let options =
+            ClientOptions::new().with_allow_http(is_http).with_connect_timeout(CONNECT_TIMEOUT).with_timeout_disabled();
         // Callers try again anyway, and should say soon why they wait.
         let backoff = BackoffConfig { max_backoff: Duration::from_secs(1), ..BackoffConfig::default() };
         let retry = RetryConfig { backoff, max_retries: 5, retry_timeout: Duration::from_secs(10) };
-        let mut builder =
-            AmazonS3Builder::new().with_bucket_name(bucket).with_client_options(options).with_retry(retry);
+        let mut builder = AmazonS3Builder::new()
+            .with_bucket_name(bucket)
+            .with_client_options(options)
+            .with_retry(retry)
+            .with_http_connector(Connector::new(&self.tls)?);
         if let Some(endpoint) = &self.endpoint {
             builder = builder.with_endpoint(endpoint.trim_end_matches('/'));
         }

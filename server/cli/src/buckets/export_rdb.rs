@@ -127,7 +127,11 @@ impl<'a> RdbExport<'a> {
         self.keys = 0;
         for bucket in &self.buckets {
             let described = self.context.client.describe_bucket(bucket).await;
-            described.map_err(|error| failed(self.context, bucket, self.path, None, &error))?;
+            let note = format!("an import into `{bucket}` has not switched");
+            let described = described.map_err(|error| failed(self.context, bucket, self.path, None, &error))?;
+            if described.importing.is_some() && !self.notes.contains(&note) {
+                self.notes.push(note);
+            }
         }
         for code in self.libraries()? {
             file.library(&code).map_err(|error| self.cannot_write(error))?;

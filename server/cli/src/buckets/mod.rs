@@ -22,6 +22,7 @@ use serde::Serialize;
 
 use crate::keys::key_path::implied_bucket;
 use crate::keys::scan::scan_failed;
+use crate::output::printable;
 use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
 
@@ -135,7 +136,18 @@ struct BucketLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     is_protected: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    importing: Option<ImportLine<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<bool>,
+}
+
+#[derive(Serialize)]
+struct ImportLine<'a> {
+    source: &'a str,
+    idle_ms: u64,
+    is_abandoned: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    staged_for: Option<&'a str>,
 }
 
 impl<'a> From<&'a Bucket> for BucketLine<'a> {
@@ -152,6 +164,12 @@ impl<'a> From<&'a Bucket> for BucketLine<'a> {
             max_bytes: bucket.max_bytes,
             history: bucket.history.map(History::from),
             is_protected: bucket.is_protected.then_some(true),
+            importing: bucket.importing.as_ref().map(|import| ImportLine {
+                source: &import.source,
+                idle_ms: import.idle_ms,
+                is_abandoned: import.is_abandoned,
+                staged_for: import.staged_for.as_deref(),
+            }),
             created: None,
         }
     }
@@ -249,6 +267,20 @@ pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failur
     let shown = header.len() - unused;
     let rows = buckets.iter().map(|bucket| row(bucket)[..shown].to_vec()).collect();
     context.output.table(&header[..shown], &[1, 2, 3, 4, 5, 6], rows)?;
+    for Bucket { name, importing, .. } in &buckets {
+        let Some(import) = importing else { continue };
+        let source = printable(import.source.as_bytes());
+        let line = match &import.staged_for {
+            Some(bucket) => format!("`{name}` is the new copy that an import makes for `{bucket}`"),
+            None if import.is_abandoned => format!(
+                "`{name}` takes no writes: its import from {source} was abandoned {} ago\n  run it again, or end it: {}",
+                duration::format(import.idle_ms / 1_000 * 1_000),
+                context.suggest(&format!("import --abort {name}"))
+            ),
+            None => format!("`{name}` is importing from {source}, and takes no other writes"),
+        };
+        line.lines().try_for_each(|line| context.output.line(line))?;
+    }
     Ok(())
 }
 

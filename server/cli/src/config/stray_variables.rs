@@ -9,8 +9,10 @@ use super::variables;
 use crate::options::other_systems;
 
 /// drey reads or sets these, and they belong to no option.
-const WITHOUT_OPTION: [&str; 10] = [
+const WITHOUT_OPTION: [&str; 12] = [
     "DREY_TOKEN",
+    "DREY_S3_SERVER_NAME",
+    "DREY_S3_FINGERPRINT",
     crate::access::secret::VARIABLE,
     crate::keys::key_path::SELECTED_VARIABLE,
     crate::buckets::import::SENTINEL_PASSWORD_VARIABLE,

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use drey_client::{Bucket, Error, ReadMode};
 use redis_protocol::resp2::types::OwnedFrame;
 
+use crate::buckets::import::Writer;
 use crate::keys::collection::scan_key;
 use crate::resp::{Connection, Lost};
 
@@ -39,7 +40,7 @@ impl StagedCopy {
                 let entry = part.entry.get_or_insert_default();
                 entry.key = self.temporary_key.clone();
                 self.ttl_ms = entry.ttl_ms.replace(STAGED_TTL_MS);
-                crate::buckets::import::batches::load(&self.target, vec![part]).await?;
+                Writer::plain(self.target.clone()).load(vec![part]).await?;
             }
         }
         Ok(is_complete)

@@ -107,6 +107,12 @@ impl Connection {
         replies.map_err(|error| self.lost(&error.to_string()))
     }
 
+    /// Returns a stream on which a bucket is selected.
+    pub(crate) fn into_stream(mut self, bucket: &str) -> Result<Stream, Failure> {
+        self.select(bucket)?;
+        self.stream.take().map(|(stream, _)| stream).ok_or_else(|| self.lost("it is closed").into())
+    }
+
     /// Connects to the first node that accepts a connection, logs in, and selects the bucket.
     fn connect(&mut self) -> Result<(), Lost> {
         let mut why = Vec::new();

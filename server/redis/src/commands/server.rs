@@ -110,6 +110,13 @@ pub(super) static COMMANDS: &[Command] = &[
         "Like WAIT, for the disks of the master and of its replicas.",
     ),
     session("LASTSAVE", "", "1.0.0", "Returns the present time, because each write is saved."),
+    session(
+        "SYNC",
+        "",
+        "1.0.0",
+        "Sends an RDB file of all numbered buckets, as for `redis-cli --rdb`, and disconnects.",
+    ),
+    session("REPLCONF", "[option value ...]", "3.0.0", "Accepts the options that `redis-cli --rdb` sends before SYNC."),
     session("LOLWUT", "[VERSION version]", "5.0.0", "Names the version of Redis whose commands the node has."),
     session("MODULE", "subcommand [argument ...]", "4.0.0", "MODULE LIST returns no modules."),
     session(

@@ -1,5 +1,6 @@
 //! `FUNCTION`. The client's node loads a library, and then replaces all functions of the bucket in one write.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -19,7 +20,7 @@ use prost::Message;
 use super::batch;
 use crate::commands::is;
 use crate::commands::scan::checked_pattern;
-use crate::databases::is_unwritten;
+use crate::databases::{DATABASES, bucket_of_number, is_unwritten};
 use crate::interpreter::Context;
 use crate::interpreter::script::libraries::{Function, Libraries, Library};
 use crate::refusal::{Refusal, repeat};
@@ -100,6 +101,22 @@ async fn read_stored(call: &Call, bucket: &BucketName) -> Result<(Version, Bytes
 
 async fn read(call: &Call, bucket: &BucketName) -> Result<Libraries, Refusal> {
     Libraries::of_stored(read_stored(call, bucket).await?.1)
+}
+
+/// Returns the code of the libraries of all numbered buckets. Redis has only one library of each name.
+pub(super) async fn of_all_databases(call: &Call) -> Result<Vec<Bytes>, Refusal> {
+    let mut codes = BTreeMap::new();
+    for bucket in (0..DATABASES).map(bucket_of_number) {
+        for Library { name, code, .. } in read(call, &bucket).await?.all {
+            if *codes.entry(name).or_insert_with(|| code.clone()) != code {
+                return Err(Refusal::limit("two buckets have different libraries of the same name: use `drey export`"));
+            }
+        }
+        if codes.values().map(Bytes::len).sum::<usize>() > VALUE_BYTES_MAX {
+            return Err(too_large());
+        }
+    }
+    Ok(codes.into_values().collect())
 }
 
 /// Runs libraries. Together they have the time of one script.

@@ -18,6 +18,7 @@ mod batch;
 mod blocking;
 pub(crate) mod calls;
 pub(crate) mod clients;
+mod dump;
 #[cfg(feature = "scripts")]
 mod functions;
 mod info;

@@ -87,6 +87,9 @@ impl Context {
     /// Runs a command on keys, if the client may.
     pub(crate) fn run(&mut self, command: &Command, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
         self.require(if command.is_write() { Permission::Write } else { Permission::Read })?;
+        if command.is_write() {
+            view.check_writable()?;
+        }
         let writes = view.writes();
         view.begin_command(time_limit::check);
         let reply = command.run(arguments, view);

@@ -5,11 +5,13 @@
 //!
 //! - [`context`] runs each command with the client's permissions, within its [`time_limit`];
 //! - [`script`] runs scripts, and [`listing`] their `SCAN` and `KEYS`;
-//! - [`pops`] undoes the pops whose replies have reached no client.
+//! - [`pops`] undoes the pops whose replies have reached no client;
+//! - [`replication`] runs the commands that an import gets from its source.
 
 mod context;
 mod listing;
 mod pops;
+mod replication;
 #[cfg(feature = "scripts")]
 pub(crate) mod script;
 #[cfg(not(feature = "scripts"))]
@@ -50,6 +52,10 @@ const RUN_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) fn interpret(task: &Task, view: &mut Overlay, hub: &Hub) -> Outcome {
     let Ok(mut program) = Program::decode(task.program.clone()) else { return Outcome::Unsupported };
+    if let Some(advance) = program.advance {
+        let report = replication::run(*advance, view).map(|report| report.encode_to_vec().into());
+        return report.map_or_else(Outcome::Failed, Outcome::Replied);
+    }
     let Some(commands) = program.lines.iter().map(supported).collect::<Option<Vec<_>>>() else {
         return Outcome::Unsupported;
     };

@@ -21,7 +21,7 @@ type Rule = fn(&Samples) -> Vec<Finding>;
 pub(super) const SLOW_DISK: &str = "slow_disk";
 
 /// The most likely causes come first.
-const RULES: [(&str, Rule); 11] = [
+const RULES: [(&str, Rule); 12] = [
     ("little_disk", little_disk),
     (SLOW_DISK, slow_disk),
     ("little_memory", little_memory),
@@ -30,6 +30,7 @@ const RULES: [(&str, Rule); 11] = [
     ("lagging_member", lagging_members),
     ("near_quota", buckets_near_quota),
     ("uncompacted_history", uncompacted_histories),
+    ("abandoned_import", abandoned_imports),
     ("certificate_ends", certificate_ends),
     ("late_backup", late_backup),
     ("no_backup", no_backup),
@@ -272,6 +273,19 @@ fn uncompacted_histories(Samples { latest, .. }: &Samples) -> Vec<Finding> {
             .then(|| of_bucket(name, format!("nobody compacts the history of bucket {name}"), evidence, next))
     });
     growing.collect()
+}
+
+fn abandoned_imports(Samples { latest, .. }: &Samples) -> Vec<Finding> {
+    let abandoned = latest.imports.iter().filter(|(_, info)| info.is_abandoned()).map(|(name, info)| {
+        let evidence = format!(
+            "it follows {}, so it refuses writes and expires no keys, but `drey import` has been silent for {}",
+            info.import.source,
+            roughly(info.idle_ms)
+        );
+        let next = format!("run the import again, or end it with `drey import --abort {name}`");
+        of_bucket(name.as_str(), format!("the import into bucket {name} is abandoned"), evidence, next)
+    });
+    abandoned.collect()
 }
 
 fn certificate_ends(Samples { latest, .. }: &Samples) -> Vec<Finding> {

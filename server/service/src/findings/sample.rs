@@ -7,7 +7,7 @@ use drey_core::internal::{CopyStatus, Operation, ReadOp, Reply};
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, HistoryInfo, ReadMode};
 use drey_core::placement::SYSTEM_GROUP;
-use drey_core::{Error, NodeId};
+use drey_core::{Error, GroupId, NodeId};
 use drey_io::calls::Ask;
 use drey_io::calls::buckets::join_all;
 use drey_io::internal::{LogProgress, certificate_end, log_progress};
@@ -15,6 +15,7 @@ use drey_io::metrics::Durations;
 use drey_io::{NodeHandle, NodeStatus, runtime};
 
 use crate::history;
+use crate::imports::{self, Imports};
 
 /// The number of samples that are kept.
 const SAMPLES_MAX: usize = 61;
@@ -36,6 +37,8 @@ pub(super) struct Sample {
     pub(super) is_ready: bool,
     /// The buckets with a maximum size or a history that this node leads. Only the latest sample has them.
     pub(super) buckets: Vec<(BucketInfo, Option<HistoryInfo>)>,
+    /// The same for the buckets that are importing.
+    pub(super) imports: Imports,
 }
 
 impl Sample {
@@ -43,20 +46,26 @@ impl Sample {
         let status = node.status().await?;
         let measured = node.measured();
         let now = runtime::now();
+        let log_writes = log_progress(node);
         let since_1970 = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        // A frozen disk must not hold up the finding about it.
+        let hurried = node.with_timeout(Duration::from_secs(1));
+        let led = led_groups(&status).map(|group| (group, BucketName::DEFAULT)).collect();
+        let imports = imports::of_groups(&hurried, ReadMode::Local, led);
+        let (buckets, imports) = futures_lite::future::zip(growing_buckets(&hurried, &status), imports).await;
         Ok(Sample {
             mono_ms: now.mono_ms,
             wall_ms: now.wall_ms,
             log_syncs: measured.log_syncs,
-            log_writes: log_progress(node),
+            log_writes,
             round_trips: measured.round_trips,
             copies: node.copies(),
             memory_budget_bytes: drey_io::memory_budget(),
             certificate_end_ms: certificate_end(node).map(|end| since_1970(end).as_millis() as u64),
             backup: drey_backup::Status::of(node),
             is_ready: drey_io::internal::readiness(node).cluster,
-            // A frozen disk must not hold up the finding about it.
-            buckets: growing_buckets(&node.with_timeout(Duration::from_secs(1)), &status).await.unwrap_or_default(),
+            buckets: buckets.unwrap_or_default(),
+            imports: imports.unwrap_or_default(),
             status,
         })
     }
@@ -66,16 +75,20 @@ impl Sample {
     }
 }
 
+fn led_groups(status: &NodeStatus) -> impl Iterator<Item = GroupId> {
+    let groups = status.groups.iter().map(|(_, group)| group);
+    let led = groups.filter(|group| group.leader == Some(status.node) && group.group != SYSTEM_GROUP);
+    led.map(|group| group.group)
+}
+
 async fn growing_buckets(
     node: &NodeHandle,
     status: &NodeStatus,
 ) -> Result<Vec<(BucketInfo, Option<HistoryInfo>)>, Error> {
-    let groups = status.groups.iter().map(|(_, group)| group);
-    let led = groups.filter(|group| group.leader == Some(status.node) && group.group != SYSTEM_GROUP);
     // Sent together, the reads of a shard share one view of its store.
-    let reads = led.map(|group| {
+    let reads = led_groups(status).map(|group| {
         let read = ReadOp::Growing { bucket: BucketName::DEFAULT };
-        Ask::request(node, Operation::Read(group.group, ReadMode::Local, read))
+        Ask::request(node, Operation::Read(group, ReadMode::Local, read))
     });
     let mut buckets = Vec::new();
     for reply in join_all(reads).await {
@@ -98,6 +111,7 @@ impl Samples {
     pub(super) fn push(&mut self, sample: Sample) {
         let mut former = std::mem::replace(&mut self.latest, sample);
         former.buckets = Vec::new();
+        former.imports.clear();
         // The first one replaces the default.
         if !former.status.groups.is_empty() {
             self.earlier.push_front(former);

@@ -351,6 +351,14 @@ fn buckets() -> Vec<Input> {
         })
         .refused("key"),
         raw("drey.v1.Buckets/Import", "empty leases", ALL, |_| vec![empty_elements(6)]).refused("other fields"),
+        raw("drey.v1.Buckets/Replicate", "empty words", ALL, |_| vec![empty_elements(4)]).refused("other fields"),
+        call("Buckets/Replicate", "empty commands", |target| drey_client::proto::ReplicateRequest {
+            bucket: target.bucket.clone(),
+            step: drey_client::proto::replicate_request::Step::Commands.into(),
+            word_counts: vec![0; 900_000],
+            ..Default::default()
+        })
+        .refused("commands"),
     ]
 }
 

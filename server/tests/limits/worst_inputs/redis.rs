@@ -294,6 +294,8 @@ const ONLY_ALONE: &[(&str, &str)] = &[
     ("AUTH x^2000000 x^2000000", "WRONGPASS"),
     ("RESET", ""),
     ("QUIT", ""),
+    ("REPLCONF capa,eof*8000", ""),
+    ("SYNC", ""),
     ("SUBSCRIBE #*16000", "subscriptions"),
     ("PSUBSCRIBE ?^60000", ""),
     ("UNSUBSCRIBE #*16000", ""),
@@ -389,7 +391,10 @@ impl Connection {
     /// Reads a reply, and keeps its short strings. An error inside it means that only a part has failed.
     fn outcome(&mut self, strings: &mut Vec<String>) -> Attempt<Outcome> {
         let mut line = String::new();
-        self.0.read_line(&mut line)?;
+        // `SYNC` sends empty lines until its file is ready.
+        while self.0.read_line(&mut line)? == 1 {
+            line.clear();
+        }
         let (kind, text) = line.trim_end().split_at_checked(1).ok_or("the node has closed the connection")?;
         match (kind, text.parse::<u64>()) {
             ("-", _) => return Ok(Outcome::Refused(text.to_owned())),

@@ -134,6 +134,7 @@ impl Interpreter for Tasks {
                 Verb::Push | Verb::Pop => queues::run(program, task, view, self.blocked.entry(self.term).or_default()),
                 Verb::Witness => self.witnesses.run(program, view),
                 Verb::ExpireField => fields::run(program, view),
+                Verb::Replicate => collections::imports::increment(program.number, view),
             };
             return programs::outcome(result, view);
         }

@@ -4,6 +4,7 @@
 
 mod copies;
 pub(crate) mod fields;
+pub(crate) mod imports;
 mod pair;
 pub(crate) mod protected_fields;
 mod reads;

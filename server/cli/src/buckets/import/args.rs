@@ -4,13 +4,14 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use drey_rows::{Encoding, Format, Options};
-use drey_tls::{CertificateFiles, Certificates, Credentials};
+use drey_tls::internal::{ForeignTls, OptionNames};
+use drey_tls::{CertificateFiles, Credentials};
 
 use crate::Failure;
 use crate::output::shell_word;
 
-const SYSTEM_CAS: [&str; 3] =
-    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+const TLS_OPTIONS: OptionNames =
+    OptionNames { ca: "--source-ca", server_name: "--source-server-name", fingerprint: "--source-fingerprint" };
 
 const FOLLOWING: &str = "From a running Redis or etcd";
 const UNRECOGNIZED: &str = "If drey does not recognize the file";
@@ -39,6 +40,9 @@ pub struct ImportArgs {
     /// Switch with what an interrupted import has copied, if the source is gone
     #[arg(long, conflicts_with = "once", help_heading = FOLLOWING)]
     pub(super) finish: bool,
+    /// End the import into the bucket that is named in place of the source; its keys stay
+    #[arg(long, conflicts_with_all = ["bucket", "dry_run", "resume", "follow", "once", "finish"], help_heading = FOLLOWING)]
+    pub(super) abort: bool,
     #[command(flatten)]
     pub(super) source: SourceArgs,
 }
@@ -53,12 +57,18 @@ pub(crate) struct SourceArgs {
     /// Take only this database of Redis [default: all; with a bucket, 0]
     #[arg(long, value_name = "NUMBER")]
     pub(super) database: Option<u32>,
-    /// File with the CA of a source with TLS, rediss:// or etcds:// [default: those of this system]
+    /// File with the CA or the self-signed certificate of a source with TLS [default: those of this system]
     #[arg(long, value_name = "FILE")]
-    pub(super) source_ca: Option<PathBuf>,
+    source_ca: Option<PathBuf>,
+    /// Name that the source's certificate must have [default: its host]
+    #[arg(long, value_name = "NAME")]
+    pub(super) source_server_name: Option<String>,
+    /// Accept only the certificates with these SHA-256 fingerprints, whatever their issuers, names and times are
+    #[arg(long, value_name = "HEX[,HEX]")]
+    pub(super) source_fingerprint: Option<String>,
     /// File with a client certificate for that source
     #[arg(long, value_name = "FILE", requires = "source_key")]
-    pub(super) source_cert: Option<PathBuf>,
+    source_cert: Option<PathBuf>,
     /// File with the private key of --source-cert
     #[arg(long, value_name = "FILE", requires = "source_cert")]
     source_key: Option<PathBuf>,
@@ -114,15 +124,26 @@ impl From<FormatName> for Format {
 }
 
 impl SourceArgs {
+    pub(super) fn has_tls_options(&self) -> bool {
+        self.source_ca.is_some()
+            || self.source_cert.is_some()
+            || self.source_server_name.is_some()
+            || self.source_fingerprint.is_some()
+    }
+
     pub(super) fn source_credentials(&self) -> Result<Credentials, Failure> {
-        let failed = |why: &str| Failure::usage("cannot use TLS", why, "--source-ca FILE, with the CA of the source");
-        let ca =
-            self.source_ca.clone().or_else(|| SYSTEM_CAS.into_iter().map(PathBuf::from).find(|path| path.exists()));
-        let ca = Some(ca.ok_or_else(|| failed("this system has no list of CAs"))?);
-        let files = CertificateFiles { ca, certificate: self.source_cert.clone(), key: self.source_key.clone() };
-        Ok(Credentials::Certificates(
-            Certificates::open_for_client(files).map_err(|error| failed(&error.to_string()))?.into(),
-        ))
+        let files = CertificateFiles {
+            ca: self.source_ca.clone(),
+            certificate: self.source_cert.clone(),
+            key: self.source_key.clone(),
+        };
+        let tls = ForeignTls {
+            files,
+            server_name: self.source_server_name.clone(),
+            fingerprints: self.source_fingerprint.clone(),
+            options: TLS_OPTIONS,
+        };
+        tls.credentials().map_err(|error| Failure::usage("cannot use TLS", &error.to_string(), "drey import --help"))
     }
 
     pub(super) fn options(&self) -> Options {

@@ -5,20 +5,21 @@
 
 use std::collections::{HashSet, VecDeque};
 
-use drey_client::internal::Cause;
-use drey_client::proto::{CollectionPart, PutOp, op::Op};
-use drey_client::{Batch, Bucket, Code, Error};
+use drey_client::proto::{PutOp, op::Op};
+use drey_client::{Code, Error};
 use drey_rows::Row;
 use drey_service::collections::part_message;
 use tokio::task::JoinHandle;
 use xxhash_rust::xxh3::xxh3_64;
+
+use super::Writer;
 
 /// The most pending batches.
 const PENDING_MAX: usize = 8;
 
 /// The pending batches, oldest first.
 pub(super) struct Batches {
-    bucket: Bucket,
+    writer: Writer,
     pending: VecDeque<PendingBatch>,
     /// The hashes of all keys in pending batches.
     keys: HashSet<u64>,
@@ -33,8 +34,8 @@ struct PendingBatch {
 }
 
 impl Batches {
-    pub(super) fn new(bucket: Bucket, rows_done: u64) -> Batches {
-        Batches { bucket, pending: VecDeque::new(), keys: HashSet::new(), rows_done }
+    pub(super) fn new(writer: Writer, rows_done: u64) -> Batches {
+        Batches { writer, pending: VecDeque::new(), keys: HashSet::new(), rows_done }
     }
 
     pub(super) async fn send(&mut self, rows: Vec<Row>) -> Result<(), Error> {
@@ -50,7 +51,7 @@ impl Batches {
         }
         self.keys.extend(&keys);
         let count = rows.len() as u64;
-        let reply = tokio::spawn(write(self.bucket.clone(), rows));
+        let reply = tokio::spawn(write(self.writer.clone(), rows));
         self.pending.push_back(PendingBatch { reply, keys, rows: count });
         // Let the task send the batch before the next rows are read.
         tokio::task::yield_now().await;
@@ -77,7 +78,7 @@ impl Batches {
 }
 
 /// Writes the collections, and then the values that no collection follows.
-async fn write(bucket: Bucket, rows: Vec<Row>) -> Result<(), Error> {
+async fn write(writer: Writer, rows: Vec<Row>) -> Result<(), Error> {
     let (mut puts, mut parts, mut bytes) = (Vec::<PutOp>::new(), Vec::new(), 0);
     for Row { key, value, ttl_ms, part } in rows {
         let Some(mut part) = part else {
@@ -88,37 +89,16 @@ async fn write(bucket: Bucket, rows: Vec<Row>) -> Result<(), Error> {
         bytes += part.size();
         // Only the last part of a batch can be large.
         if bytes > 2 * super::BATCH_BYTES_MAX && !parts.is_empty() {
-            load(&bucket, std::mem::take(&mut parts)).await?;
+            writer.load(std::mem::take(&mut parts)).await?;
         }
         part.ttl_ms = ttl_ms;
         parts.push(part_message(*part));
     }
     if !parts.is_empty() {
-        load(&bucket, parts).await?;
+        writer.load(parts).await?;
     }
     if !puts.is_empty() {
-        bucket.batch(puts.into_iter().map(Op::Put).fold(Batch::new(), Batch::op)).await?;
-    }
-    Ok(())
-}
-
-/// Loads parts of collections, in halves if they are stored beside too many large elements for one write.
-pub(crate) async fn load(bucket: &Bucket, parts: Vec<CollectionPart>) -> Result<(), Error> {
-    let mut writes = vec![parts];
-    while let Some(mut parts) = writes.pop() {
-        let Err(error) = bucket.load(parts.clone()).await else { continue };
-        let rest = match &mut parts[..] {
-            _ if Cause::of(&error) != Some(Cause::NeedsSteps) => return Err(error),
-            [_, _, ..] => parts.split_off(parts.len() / 2),
-            [part] if part.elements.len() > 1 => {
-                let elements = part.elements.split_off(part.elements.len() / 2);
-                let position = part.position + part.elements.len() as u64;
-                let more = std::mem::replace(&mut part.more, true);
-                vec![CollectionPart { entry: part.entry.clone(), position, elements, more }]
-            }
-            _ => return Err(error),
-        };
-        writes.extend([rest, parts]);
+        writer.apply(puts.into_iter().map(Op::Put)).await?;
     }
     Ok(())
 }

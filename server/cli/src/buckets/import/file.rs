@@ -1,14 +1,14 @@
 //! A file or a pipe as the source of an import.
 
 use std::fs::File;
-use std::io::{self, Seek, SeekFrom};
-use std::os::fd::AsFd;
+use std::io::{self, Read, Seek, SeekFrom};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use drey_rows::{Notes, Row, Rows};
 use serde::{Deserialize, Serialize};
 
+use super::binary::{Pipe, open_file};
 use super::{Source, SourceArgs};
 use crate::Failure;
 use crate::buckets::checkpoint;
@@ -42,6 +42,8 @@ pub(super) struct Input<'a> {
     /// The options that reach the same cluster, for suggestions.
     connection: String,
     file: File,
+    /// What was read from a pipe to recognize it.
+    taken: Vec<u8>,
     /// Where the rows begin, unless this is a pipe.
     start: Option<u64>,
     state: Checkpoint,
@@ -58,21 +60,23 @@ pub(super) struct Pass<'a> {
 impl<'a> Input<'a> {
     pub(super) fn open(
         args: &'a SourceArgs,
+        pipe: Option<Pipe>,
         purpose: Use,
         bucket: &str,
         connection: String,
     ) -> Result<Input<'a>, Failure> {
         let open = || {
-            let is_stdin = args.file.as_os_str() == "-";
-            let mut file =
-                if is_stdin { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(&args.file)? };
+            let Pipe { start: taken, rest: mut file } = match pipe {
+                Some(pipe) => pipe,
+                None => Pipe { start: Vec::new(), rest: open_file(&args.file)? },
+            };
             let metadata = file.metadata()?;
             let modified = metadata.modified().ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
             let modified_ms = u64::try_from(modified.unwrap_or_default().as_millis()).unwrap_or_default();
             let options = Some(args.typed_options(""));
             let state = Checkpoint { bucket: bucket.to_owned(), rows: 0, bytes: metadata.len(), modified_ms, options };
             let start = metadata.is_file().then(|| file.stream_position()).transpose()?;
-            Ok(Input { args, purpose, connection, file, start, state })
+            Ok(Input { args, purpose, connection, file, taken, start, state })
         };
         open().map_err(|error| unreadable(args, &error))
     }
@@ -90,7 +94,8 @@ impl<'a> Input<'a> {
         if let Some(start) = self.start {
             (&self.file).seek(SeekFrom::Start(start)).map_err(|error| unreadable(self.args, &error))?;
         }
-        let rows = Rows::open(&self.file, &self.args.options()).map_err(|error| self.invalid(&error))?;
+        let rows = Rows::open(self.taken.as_slice().chain(&self.file), &self.args.options())
+            .map_err(|error| self.invalid(&error))?;
         Ok(Pass { input: self, rows, expected: None })
     }
 

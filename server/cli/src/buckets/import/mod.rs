@@ -1,10 +1,12 @@
 //! `drey import`: writes the rows of a [`mod@file`], or the keys of [`redis`], to a bucket, in [`batches`]. An
 //! [`etcd`] is copied with its revisions. [`binary`] recognizes the files of both.
 //!
-//! An import that follows its source switches once that is [`quiet`], and after a [`compare`].
+//! An import that follows its source switches once that is [`quiet`], and after a [`compare`]. [`abort`] ends it
+//! without its source.
 
+mod abort;
 mod args;
-pub(crate) mod batches;
+mod batches;
 mod binary;
 mod compare;
 mod etcd;
@@ -12,6 +14,7 @@ mod file;
 mod losses;
 mod quiet;
 mod redis;
+mod writer;
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -27,12 +30,13 @@ use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
 pub(crate) use args::{ImportArgs, SourceArgs};
 use batches::Batches;
-use binary::BinaryFile;
+use binary::Recognized;
 pub(crate) use compare::CompareCommand;
 use losses::Losses;
 use redis::RedisUrl;
 pub(crate) use redis::SENTINEL_PASSWORD_VARIABLE;
-pub(super) use redis::follow::claims::MARK;
+pub(super) use redis::follow::marks::MARK;
+pub(crate) use writer::Writer;
 
 /// The limits of one batch: the number of rows, and the approximate number of bytes. The largest row
 /// must still fit on top of them.
@@ -41,6 +45,9 @@ const BATCH_BYTES_MAX: usize = 448 << 10;
 
 /// How often the progress is saved.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
+
+/// How often an import that follows its source shows that it is not abandoned.
+const HEARTBEAT_EVERY: Duration = Duration::from_secs(3);
 
 /// The shortest timeout of a batch. A batch waits for those before it, so a short `--timeout` would
 /// fail.
@@ -94,6 +101,9 @@ struct Summary {
 }
 
 pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<(), Failure> {
+    if args.abort {
+        return abort::run(context, &args.source).await;
+    }
     if let Some(url) = etcd::url(&args.source) {
         return Box::pin(etcd::import(context, &args, url)).await;
     }
@@ -106,21 +116,21 @@ pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<()
         Some(url) => redis::import(context, &args, &url).await?,
         None if follows => return refused("--follow, --once and --finish are for redis:// and etcd://"),
         None => match binary::open(&args.source)? {
-            Some(BinaryFile::Etcd(file, path)) => {
+            Recognized::Etcd(file, path) => {
                 return Box::pin(etcd::file::import(context, &args, file, &path)).await;
             }
-            Some(BinaryFile::Rdb(file)) => redis::import_file(context, &args, &file).await?,
-            None => import_text(context, &args).await?,
+            Recognized::Rdb(file) => redis::import_file(context, &args, &file).await?,
+            Recognized::Text(pipe) => import_text(context, &args, pipe).await?,
         },
     };
     print(context, &summary, started.elapsed())?;
     if args.accept_losses { Ok(()) } else { summary.left_out.check() }
 }
 
-async fn import_text(context: &Context, args: &ImportArgs) -> Result<Summary, Failure> {
+async fn import_text(context: &Context, args: &ImportArgs, pipe: Option<binary::Pipe>) -> Result<Summary, Failure> {
     let bucket = args.source.bucket.as_deref().unwrap_or(implied_bucket());
     let purpose = if args.dry_run { file::Use::DryRun } else { file::Use::Import };
-    let input = file::Input::open(&args.source, purpose, bucket, context.connection_options.clone())?;
+    let input = file::Input::open(&args.source, pipe, purpose, bucket, context.connection_options.clone())?;
     if args.dry_run {
         return check(bucket, &mut input.rows()?);
     }
@@ -154,10 +164,25 @@ fn check(bucket: &str, source: &mut dyn Source) -> Result<Summary, Failure> {
 /// Writes all rows after the first `rows_done`.
 async fn copy(context: &Context, bucket: &str, source: &mut dyn Source, rows_done: u64) -> Result<Summary, Failure> {
     let all_expire = has_default_ttl(context, bucket).await?;
+    let client = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN));
+    let mut summary = copy_with(context, Writer::plain(client.bucket(bucket)), source, rows_done).await?;
+    if all_expire && summary.expiring < summary.rows {
+        summary.notes.push(format!("rows that get the bucket's time to live: {}", summary.rows - summary.expiring));
+        summary.expiring = summary.rows;
+    }
+    Ok(summary)
+}
+
+async fn copy_with(
+    context: &Context,
+    writer: Writer,
+    source: &mut dyn Source,
+    rows_done: u64,
+) -> Result<Summary, Failure> {
+    let bucket = writer.bucket.name();
     let mut rows = Counted { source, rows: 0, keys: 0, expiring: 0 };
     while rows.rows < rows_done && rows.next()?.is_some() {}
-    let client = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN));
-    let mut batches = Batches::new(client.bucket(bucket), rows.rows);
+    let mut batches = Batches::new(writer.clone(), rows.rows);
     let outcome = send_all(&mut rows, &mut batches).await;
     let done = format_quantity(batches.rows_done, "row");
     let read = outcome.map_err(|error| {
@@ -167,12 +192,7 @@ async fn copy(context: &Context, bucket: &str, source: &mut dyn Source, rows_don
         resume.iter().fold(failure, |failure, resume| failure.or(context.suggest(resume)))
     })?;
     read.map_err(|failure| failure.and_because(&format!("imported {done} before it")))?;
-    let mut summary = rows.summary(bucket);
-    if all_expire && summary.expiring < summary.rows {
-        summary.notes.push(format!("rows that get the bucket's time to live: {}", summary.rows - summary.expiring));
-        summary.expiring = summary.rows;
-    }
-    Ok(summary)
+    Ok(rows.summary(bucket))
 }
 
 /// The inner error is that of the source. All rows before it are written.
@@ -202,7 +222,9 @@ async fn has_default_ttl(context: &Context, name: &str) -> Result<bool, Failure>
 
 fn failed(context: &Context, bucket: &str, what: String, error: &Error) -> Failure {
     if error.code != Code::BucketNotFound {
-        return Failure::of_call(what, error, |code| context.suggest_for(code));
+        return Failure::of_call(what, error, |code| {
+            if code == Code::Refused { context.suggest("ls") } else { context.suggest_for(code) }
+        });
     }
     let next = context.suggest(&format!("create {}", shell_word(bucket.as_bytes(), "BUCKET")));
     Failure::new(Exit::NotFound, format!("bucket `{bucket}` does not exist"), "an import needs its bucket", next)

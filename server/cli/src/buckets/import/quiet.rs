@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// A source counts as quiet after twice the last pause between its puts, or after this time.
-const QUIET_MAX: Duration = Duration::from_secs(25);
+pub(super) const QUIET_MAX: Duration = Duration::from_secs(25);
 
 /// A put has followed the request for a switch.
 pub(super) struct StillWritten;
@@ -33,11 +33,16 @@ impl Quiet {
         }
     }
 
+    /// Returns whether a put has followed the request for a switch.
+    pub(super) fn is_broken(&self) -> bool {
+        self.last_put.zip(self.requested_at).is_some_and(|((put, _), requested_at)| put > requested_at)
+    }
+
     /// Returns whether a requested switch may happen. Fails after a put that follows the request.
     pub(super) fn allows_switch(&mut self, revision: i64, now: Instant) -> Result<bool, StillWritten> {
-        let requested_at = *self.requested_at.get_or_insert(revision);
+        self.requested_at.get_or_insert(revision);
         match self.last_put {
-            Some((put, _)) if put > requested_at => Err(StillWritten),
+            _ if self.is_broken() => Err(StillWritten),
             last => Ok(last.is_some_and(|(_, at)| now - at >= (2 * self.pause).clamp(self.min, QUIET_MAX))),
         }
     }

@@ -34,35 +34,39 @@ impl Extent {
     }
 
     fn has_gap_from(&self, id: Id) -> bool {
-        self.len > 0 && self.state.deleted_id >= self.first_id.max(id)
+        self.len > 0 && self.state.deleted_id >= id.max(Id(1))
     }
 
     /// Returns how many entries were added up to an id, if that is known.
     fn added_until(&self, id: Id) -> Option<i64> {
-        let State { last_id, added, .. } = self.state;
+        let State { last_id, added, deleted_id } = self.state;
         let until = match id {
             _ if added == 0 || id == last_id || (self.len == 0 && id < last_id) => added,
-            _ if id > self.first_id || self.has_gap_from(Id(0)) => return None,
+            _ if id > self.first_id || self.has_gap_from(self.first_id) || (Id(1)..deleted_id).contains(&id) => {
+                return None;
+            }
             _ => added.saturating_sub(self.len) + u64::from(id == self.first_id),
         };
         i64::try_from(until).ok()
     }
 
-    /// Returns the count of a group, unless entries that it has not read may be gone.
+    /// Returns the count of a group, unless entries that it has not read were deleted.
     fn reliable_count(&self, group: Group) -> Option<i64> {
-        (group.read != UNKNOWN && group.last_id >= self.first_id && !self.has_gap_from(group.last_id))
-            .then_some(group.read)
+        (group.read != UNKNOWN && !self.has_gap_from(group.last_id)).then_some(group.read)
     }
 
     /// Returns a group after it has read its next entry.
     pub(super) fn advance(&self, group: Group, id: Id) -> Group {
-        let read = self.reliable_count(group).map(|read| read.saturating_add(1)).or_else(|| self.added_until(id));
+        let read = match self.reliable_count(group) {
+            Some(read) if group.last_id >= self.first_id => Some(read.saturating_add(1)),
+            _ => self.added_until(id),
+        };
         Group { last_id: id, read: read.unwrap_or(UNKNOWN) }
     }
 
-    /// Returns how many entries a group has not read, if that is known.
+    /// Returns how many entries a group has not read, if that is known. As in Valkey, trimmed ones can count.
     pub(super) fn lag(&self, group: Group) -> Option<i64> {
-        if self.len == 0 {
+        if self.state.added == 0 {
             return Some(0);
         }
         let read = self.reliable_count(group).or_else(|| self.added_until(group.last_id))?;

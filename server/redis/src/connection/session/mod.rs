@@ -25,6 +25,7 @@ use crate::commands::{Action, Invocation, REDIS_VERSION, invocation, is, time};
 use crate::connection::batch::{self, Batch};
 use crate::connection::calls::{self, Monitor};
 use crate::connection::clients::Registration;
+use crate::connection::dump;
 use crate::connection::output::Connection;
 use crate::connection::sent::Sent;
 use crate::connection::subscriptions::{self, Subscriptions, publish};
@@ -73,6 +74,8 @@ pub(crate) struct Session {
     /// The service that the client has last asked a Sentinel for. Other clients cannot make the node forget it.
     service: Option<String>,
     replies: Replies,
+    /// Whether it has introduced itself as a replica, which would load one dump after the other.
+    is_replica: bool,
 }
 
 impl Session {
@@ -96,6 +99,7 @@ impl Session {
             guest: None,
             service: None,
             replies: Replies::All,
+            is_replica: false,
             shared,
         };
         (session, aborted)
@@ -140,6 +144,10 @@ impl Session {
         Sent { requests, bucket: &self.bucket, registration: &self.registration }
     }
 
+    fn may_get_dump(&self) -> bool {
+        !self.is_replica && self.transaction.is_none() && self.subscriptions.is_none()
+    }
+
     fn end_request(&self, connection: &Connection) {
         connection.is_muted.set(self.replies != Replies::All);
     }
@@ -176,6 +184,15 @@ impl Session {
                 Err(Refusal::error(
                     "this port is a Sentinel's: SENTINEL GET-MASTER-ADDR-BY-NAME names the one for data",
                 ))
+            }
+            Ok(Invocation { command, .. }) if command.name == "SYNC" && self.may_get_dump() => {
+                match Box::pin(dump::send(call, connection)).await {
+                    Err(refusal) => Err(refusal),
+                    Ok(()) => {
+                        self.has_ended = true;
+                        return requests.len();
+                    }
+                }
             }
             Ok(invocation) => match subscriptions::reply_to_subscriber(invocation).filter(|_| only_subscribes) {
                 Some(reply) => reply,
@@ -390,6 +407,8 @@ impl Session {
             "WAIT" | "WAITAOF" => topology::wait(call, &self.bucket, arguments).await,
             // Each write is saved before its reply.
             "LASTSAVE" => Ok(Value::Integer((runtime::now().wall_ms / 1_000) as i64)),
+            "REPLCONF" => dump::configure(arguments).inspect_err(|_| self.is_replica = true),
+            "SYNC" => Err(dump::no_replicas()),
             "LOLWUT" => Ok(Value::Text(format!("drey, with the commands of Redis ver. {REDIS_VERSION}\n"))),
             "MODULE" if is(&arguments[0], "LIST") => Ok(Value::Array(Vec::new())),
             "MODULE" => Err(Refusal::unknown_subcommand("MODULE", &arguments[0])),
@@ -424,6 +443,10 @@ impl Session {
                 let buckets: Vec<_> = numbered.clone().chain([self.bucket.clone()]).collect();
                 if let Some(protected) = drey_service::internal::counts::protected(call, &buckets).await?.first() {
                     return Err(drey_core::Error::protected(protected).into());
+                }
+                if let Some((bucket, info)) = drey_service::internal::imports::among(call, &buckets).await?.pop_first()
+                {
+                    return Err(info.import.refusal(&bucket).into());
                 }
                 for bucket in numbered {
                     keyspace::flush(call, &bucket).await?;

@@ -38,7 +38,7 @@ pub(in crate::buckets::import) struct Comparison {
     keys: u64,
     /// The keys of the source that drey cannot hold.
     pub losses: Losses,
-    /// Whether the bucket has the mark of an import that has not switched.
+    /// Whether the bucket has an import that has not switched.
     pub is_unfinished: bool,
 }
 
@@ -47,6 +47,7 @@ pub(in crate::buckets::import) struct Difference {
     /// None if the source lacks the key.
     pub origin: Option<u16>,
     pub how: String,
+    pub has_expiring_fields: bool,
 }
 
 impl fmt::Display for Difference {
@@ -87,14 +88,29 @@ impl Comparison {
         source: &mut dyn Source,
         origin: u16,
     ) -> Result<(), Failure> {
-        let (mut digester, progress, mut count) = (Digester::default(), Progress::count(true, "rows compared"), 0_u64);
+        let progress = Progress::count(true, "rows compared");
+        self.add_rows(source, origin, |count| {
+            progress.set(count);
+            true
+        })
+    }
+
+    /// Now and then, `goes_on` gets the number of rows so far, and can stop it.
+    pub(in crate::buckets::import) fn add_rows(
+        &mut self,
+        source: &mut dyn Source,
+        origin: u16,
+        goes_on: impl Fn(u64) -> bool,
+    ) -> Result<(), Failure> {
+        let mut digester = Digester::default();
+        let mut count = 0_u64;
         while let Some(row) = source.next_row()? {
             if let Some(print) = digester.take(row, runtime::now().wall_ms) {
                 self.add(&print, origin)?;
             }
             count += 1;
-            if count.is_multiple_of(1_000) {
-                progress.set(count);
+            if count.is_multiple_of(1_000) && !goes_on(count) {
+                break;
             }
         }
         self.losses.extend(source.take_losses());
@@ -108,6 +124,7 @@ impl Comparison {
         name: &str,
     ) -> Result<(), Failure> {
         let bucket = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN)).bucket(name);
+        self.is_unfinished = context.client.describe_bucket(name).await.is_ok_and(|it| it.importing.is_some());
         match self.add_scan(&bucket, Scan::all().elements()).await? {
             Err(error) if error.code != Code::BucketNotFound => {
                 Err(failed(context, name, format!("cannot read bucket `{name}`"), &error))
@@ -157,7 +174,10 @@ impl Comparison {
         self.keys += pairs.values().filter(|pair| pair.source.is_some()).count() as u64;
         let now_ms = runtime::now().wall_ms;
         let difference = |(key, pair): (Bytes, Pair)| {
-            Some(Difference { how: self.judge(&pair, now_ms)?, origin: pair.source.map(|(_, origin)| origin), key })
+            let how = self.judge(&pair, now_ms)?;
+            let (source, origin) = pair.source.unzip();
+            let has_expiring_fields = source.iter().chain(&pair.copy).any(|print| print.fields_expire_ms > 0);
+            Some(Difference { key, origin, how, has_expiring_fields })
         };
         Ok(Some(pairs.into_iter().filter_map(difference).collect()))
     }

@@ -77,6 +77,8 @@ impl Digester {
                 (Kind::SortedSet, [member, score]) => {
                     self.add_strings([member, &(number::<f64>(score) + 0.0).to_le_bytes()[..]])
                 }
+                // An importing bucket keeps an expired field until its source deletes it.
+                (Kind::Hash, [_, _, ttl_ms]) if ttl_ms == "1" => self.elements -= 1,
                 (Kind::Hash, [name, value, ttl_ms]) => {
                     self.add_strings([name, value, &b"expires"[..]]);
                     self.field_times.0 += u128::from(now_ms) + u128::from(number::<u64>(ttl_ms));

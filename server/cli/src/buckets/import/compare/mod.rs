@@ -11,13 +11,14 @@ use drey_service::json::JsonBytes;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
 
-use super::binary::{self, BinaryFile};
+use super::binary::{self, Recognized};
 use super::redis::{self, RedisUrl};
 use super::{Losses, SourceArgs, etcd, file};
 use crate::keys::key_path::implied_bucket;
 use crate::{Context, Exit, Failure};
 pub(super) use comparison::{Comparison, Difference, Times};
 pub(super) use fingerprint::Fingerprint;
+pub(super) use piles::OF_DREY;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CompareCommand {
@@ -111,15 +112,18 @@ impl CompareCommand {
             redis::comparison::compare(context, &args, &url, &mut report).await?;
         } else {
             match binary::open(&args)? {
-                Some(BinaryFile::Rdb(file)) => {
-                    redis::comparison::compare_file(context, &args, &file, &mut report).await?
-                }
-                Some(BinaryFile::Etcd(file, _)) => etcd::compare::with_file(context, &args, file, &mut report).await?,
-                None => {
+                Recognized::Rdb(file) => redis::comparison::compare_file(context, &args, &file, &mut report).await?,
+                Recognized::Etcd(file, _) => etcd::compare::with_file(context, &args, file, &mut report).await?,
+                Recognized::Text(pipe) => {
                     let (bucket, mut comparison) =
                         (args.bucket.as_deref().unwrap_or(implied_bucket()), Comparison::new(Times::Present));
-                    let input =
-                        file::Input::open(&args, file::Use::Comparison, bucket, context.connection_options.clone())?;
+                    let input = file::Input::open(
+                        &args,
+                        pipe,
+                        file::Use::Comparison,
+                        bucket,
+                        context.connection_options.clone(),
+                    )?;
                     comparison.add_source(&mut input.rows()?, 0)?;
                     comparison.add_bucket(context, bucket).await?;
                     report.add(context, bucket, comparison)?;

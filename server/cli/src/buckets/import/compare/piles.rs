@@ -18,7 +18,7 @@ const READ_BYTES_MAX: u64 = 4 << 20;
 const ROUNDS_MAX: u64 = 6;
 const FIELDS_BYTES: usize = 4 + 2 + 1 + 16 + 3 * 8;
 /// The origin of drey's own keys.
-pub(super) const OF_DREY: u16 = u16::MAX;
+pub(in crate::buckets::import) const OF_DREY: u16 = u16::MAX;
 
 /// The last fingerprints of a key.
 #[derive(Default)]

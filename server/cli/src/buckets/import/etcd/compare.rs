@@ -3,21 +3,25 @@
 //! The id of a cluster does not identify it: etcd derives that from its settings, so a rebuilt or restored
 //! etcd has the id of the former one.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 
 use bytes::Bytes;
 use drey_client::Scan;
 use drey_client::proto::import_request::Step;
 use drey_client::proto::{ImportRequest, KeyRange};
-use drey_etcd_api::KeyValue;
+use drey_etcd_api::{KeyValue, RangeRequest};
+use futures_util::future::try_join_all;
 
 use super::copy::{Copy, Stopped};
 use super::source::{ALL, Source};
 use super::target::Target;
 use super::{explain, file};
 use crate::buckets::import::SourceArgs;
-use crate::buckets::import::compare::{Comparison, Fingerprint, Report, Times};
+use crate::buckets::import::compare::{Comparison, Fingerprint, OF_DREY, Report, Times};
 use crate::{Context, Failure};
+
+const CONCURRENT_READS_MAX: usize = 64;
 
 fn fingerprint(key: KeyValue) -> Fingerprint {
     let print = Fingerprint::of_string(key.key, &key.value, (key.lease != 0).into());
@@ -52,14 +56,52 @@ impl Copy<'_> {
 
     /// Fails at the first difference.
     pub(super) async fn compare(&self, revision: i64, pages_max: usize) -> Result<(), Stopped> {
-        let mut comparison = self.comparison_at(revision, pages_max).await?;
-        while let Some(differences) = comparison.next_differences()? {
-            if let Some(difference) = differences.first() {
-                return Err(Stopped::Differs(format!("at revision {revision}, {difference}")));
+        check(self.comparison_at(revision, pages_max).await?, revision)
+    }
+
+    /// Compares the keys that have changed since the last call, at first all. Returns false if etcd has compacted the
+    /// revision, so that a later one is needed.
+    pub(super) async fn verify(&mut self, revision: i64) -> Result<bool, Stopped> {
+        let compared = match &self.unverified {
+            None => self.compare(revision, usize::MAX).await,
+            Some(keys) => self.compare_keys(revision, &Vec::from_iter(keys)).await,
+        };
+        if let Err(Stopped::Compacted) = compared {
+            return Ok(false);
+        }
+        compared?;
+        self.unverified = Some(BTreeSet::new());
+        Ok(true)
+    }
+
+    async fn compare_keys(&self, revision: i64, keys: &[&Bytes]) -> Result<(), Stopped> {
+        let mut comparison = Comparison::new(Times::Ignored);
+        let read = async |key: &&Bytes| {
+            let request = RangeRequest { key: Bytes::clone(key), revision, ..RangeRequest::default() };
+            let original = self.source.range(request).await?.kvs.pop().map(fingerprint);
+            let copy =
+                self.target.bucket.get_at(Bytes::clone(key), revision.cast_unsigned()).await.map_err(Stopped::Drey)?;
+            let copy =
+                copy.map(|it| Fingerprint { version: it.version, ..Fingerprint::of_string(it.key, &it.value, 0) });
+            Ok::<_, Stopped>((original, copy))
+        };
+        for keys in keys.chunks(CONCURRENT_READS_MAX) {
+            for (original, copy) in try_join_all(keys.iter().map(read)).await? {
+                original.map_or(Ok(()), |print| comparison.add(&print, 0))?;
+                copy.map_or(Ok(()), |print| comparison.add(&print, OF_DREY))?;
             }
         }
-        Ok(())
+        check(comparison, revision)
     }
+}
+
+fn check(mut comparison: Comparison, revision: i64) -> Result<(), Stopped> {
+    while let Some(differences) = comparison.next_differences()? {
+        if let Some(difference) = differences.first() {
+            return Err(Stopped::Differs(format!("at revision {revision}, {difference}")));
+        }
+    }
+    Ok(())
 }
 
 /// During an import, both sides are read at the last revision that drey has. So writers need not stop.

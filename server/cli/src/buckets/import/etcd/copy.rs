@@ -7,8 +7,10 @@ use drey_client::proto::import_request::{Key, Lease, Step};
 use drey_client::proto::{ImportRequest, ImportResponse};
 use drey_etcd_api::{EmptyRequest, LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveResponse, WatchResponse};
 use futures_util::future::try_join_all;
+use tokio::time::Instant;
 use tonic::{Code, Status};
 
+use super::renewals::Renewals;
 use super::source::{ALL, Source, is_about_token};
 use super::survey::Survey;
 use super::target::{Target, check, key};
@@ -32,6 +34,8 @@ pub(super) enum Stopped {
     Differs(String),
     /// A key was written after the switch was requested.
     StillWritten,
+    /// This lease was renewed after that.
+    StillRenewed(u64),
     /// This machine has failed.
     Failed(Failure),
 }
@@ -60,6 +64,9 @@ pub(super) struct Copy<'a> {
     pub target: Target,
     /// The leases that were copied.
     pub leases: BTreeSet<u64>,
+    pub renewals: Renewals,
+    /// The keys that have changed since they were compared with etcd. None: all keys are still to be compared.
+    pub unverified: Option<BTreeSet<Bytes>>,
     /// The revision of a first state that is being copied, and its next key.
     pub unfinished: Option<(i64, Bytes)>,
     /// Whether the keyspace has all keys of some revision.
@@ -118,7 +125,15 @@ impl Received {
 
 impl<'a> Copy<'a> {
     pub(super) fn new(source: &'a Source, target: Target) -> Copy<'a> {
-        Copy { source, target, leases: BTreeSet::new(), unfinished: None, is_complete: false }
+        Copy {
+            source,
+            target,
+            leases: BTreeSet::new(),
+            renewals: Renewals::default(),
+            unverified: None,
+            unfinished: None,
+            is_complete: false,
+        }
     }
 
     pub(super) async fn step(&self, step: Step, request: ImportRequest) -> Result<ImportResponse, Stopped> {
@@ -144,6 +159,7 @@ impl<'a> Copy<'a> {
         let at = ImportRequest { version: revision.cast_unsigned(), ..ImportRequest::default() };
         self.step(Step::Begin, at.clone()).await?;
         self.is_complete = false;
+        self.unverified = None;
         if self.unfinished.as_ref().is_none_or(|(begun, _)| *begun != revision) {
             self.leases.clear();
             self.unfinished = Some((revision, ALL));
@@ -165,6 +181,9 @@ impl<'a> Copy<'a> {
     /// Returns the last revision that the changes complete.
     pub(super) async fn changes(&mut self, received: &mut Received) -> Result<Option<i64>, Stopped> {
         let changes = received.take();
+        if let Some(keys) = &mut self.unverified {
+            keys.extend(changes.iter().map(|change| Bytes::copy_from_slice(&change.key)));
+        }
         let complete = changes.iter().rfind(|change| change.is_last).map(|change| change.version.cast_signed());
         self.send(Step::Changes, &ImportRequest::default(), changes).await.map(|()| complete)
     }
@@ -185,35 +204,37 @@ impl<'a> Copy<'a> {
         Ok(())
     }
 
-    /// Takes over the leases of an interrupted import, and starts their times again: their holders may
-    /// have renewed them just now.
-    pub(super) async fn adopt_leases(&mut self) -> Result<(), Stopped> {
-        let mut next = Some(0);
-        while let Some(first_lease) = next {
-            let page = self.step(Step::Describe, ImportRequest { first_lease, ..ImportRequest::default() }).await?;
-            self.leases.extend(page.leases.iter().map(|lease| lease.id));
-            let leases = page.leases.iter().map(|lease| Lease { left_ms: lease.ttl_ms, ..*lease }).collect();
-            self.step(Step::Leases, ImportRequest { leases, ..ImportRequest::default() }).await?;
-            next = page.next_lease;
+    /// Returns whether no program seems to renew a lease any more. The first call says that the programs have stopped.
+    pub(super) async fn are_leases_idle(&mut self) -> Result<bool, Stopped> {
+        if self.renewals.requested_at.is_none() {
+            self.renewals.requested_at = Some(Instant::now());
+            self.update_leases(true).await?;
+        } else {
+            self.copy_leases(self.renewals.awaited().collect()).await?;
         }
-        Ok(())
+        Ok(self.renewals.awaited().next().is_none())
     }
 
     async fn copy_leases(&mut self, ids: BTreeSet<u64>) -> Result<(), Stopped> {
         for ids in Vec::from_iter(ids).chunks(LEASES_MAX) {
-            let leases = try_join_all(ids.iter().map(|id| self.read_lease(*id))).await?;
+            let began = Instant::now();
+            let responses = try_join_all(ids.iter().map(|id| self.read_lease(*id))).await?;
+            let read = began..Instant::now();
+            let lease = |(&id, LeaseTimeToLiveResponse { ttl, granted_ttl, .. })| {
+                self.renewals.see(id, granted_ttl, ttl, &read);
+                let ms = |seconds: i64| seconds.max(0).cast_unsigned().saturating_mul(1_000);
+                // etcd rounds down, and a lease must not end early.
+                Lease { id, ttl_ms: ms(granted_ttl), left_ms: ms(ttl.saturating_add(1).min(granted_ttl)) }
+            };
+            let leases = ids.iter().zip(responses).map(lease).collect();
             self.step(Step::Leases, ImportRequest { leases, ..ImportRequest::default() }).await?;
             self.leases.extend(ids);
         }
-        Ok(())
+        self.renewals.alive.map_or(Ok(()), |id| Err(Stopped::StillRenewed(id)))
     }
 
-    async fn read_lease(&self, id: u64) -> Result<Lease, Status> {
+    async fn read_lease(&self, id: u64) -> Result<LeaseTimeToLiveResponse, Status> {
         let request = LeaseRequest { id: id.cast_signed(), keys: false };
-        let LeaseTimeToLiveResponse { ttl, granted_ttl, .. } =
-            self.source.call("/etcdserverpb.Lease/LeaseTimeToLive", request).await?;
-        let ms = |seconds: i64| seconds.max(0).cast_unsigned().saturating_mul(1_000);
-        // etcd rounds down, and a lease must not end early.
-        Ok(Lease { id, ttl_ms: ms(granted_ttl), left_ms: ms(ttl.saturating_add(1).min(granted_ttl)) })
+        self.source.call("/etcdserverpb.Lease/LeaseTimeToLive", request).await
     }
 }

@@ -3,15 +3,17 @@
 //! The keyspace knows how far the import is, so the same command continues after any interruption.
 //!
 //! A [`copy`] reads the [`source`], and sends steps to the [`target`]. [`mod@file`] has those of a snapshot, and
-//! [`survey`] only reads.
+//! [`survey`] only reads. The switch waits for the [`renewals`] of leases to end.
 
 pub(super) mod compare;
 mod copy;
 pub(super) mod file;
+mod renewals;
 mod source;
 mod survey;
 mod target;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use drey_client::proto::ImportRequest;
@@ -22,14 +24,14 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Status;
 
 use super::quiet::Quiet;
-use super::{ImportArgs, SourceArgs, TIMEOUT_MIN, say};
+use super::{BATCH_ROWS_MAX, HEARTBEAT_EVERY, ImportArgs, SourceArgs, TIMEOUT_MIN, say};
 use crate::child::Signals;
 use crate::output::{printable, shell_word};
 use crate::{Context, Exit, Failure};
 use copy::{Copy, Received, Stopped};
 use source::{Source, USAGE, is_temporary};
 use survey::Survey;
-use target::Target;
+pub(super) use target::Target;
 
 /// The shortest time without puts before a switch.
 const QUIET_MIN: Duration = Duration::from_secs(3);
@@ -90,7 +92,8 @@ pub(super) async fn import(
         knows_source: false,
         quiet: Quiet::new(QUIET_MIN),
     };
-    let switched = if args.finish { import.finish_alone().await } else { import.run().await };
+    let switched =
+        if args.finish { import.copy.target.finish_alone().await.map_err(Stopped::Drey) } else { import.run().await };
     let revision =
         switched.map_err(|stopped| explain(context, &import.copy, stopped))?.ok_or_else(|| match args.finish {
             true => Failure::usage(
@@ -124,6 +127,18 @@ impl Import<'_> {
         let state = self.copy.step(Step::Describe, ImportRequest::default()).await;
         self.copy.is_complete = state.is_ok_and(|state| state.complete_version.is_some());
         self.copy.target.source = self.copy.source.connect().await?.cluster_id;
+        let target = self.copy.target.clone();
+        let send_heartbeats = async {
+            loop {
+                sleep(HEARTBEAT_EVERY).await;
+                // The next step meets the same error, and reports it.
+                drop(target.step(Step::Leases, ImportRequest::default()).await);
+            }
+        };
+        future::or(self.attempt_until_switched(), send_heartbeats).await
+    }
+
+    async fn attempt_until_switched(&mut self) -> Result<Option<i64>, Stopped> {
         loop {
             let before = self.copy.unfinished.clone();
             let stopped = match self.attempt().await {
@@ -166,9 +181,11 @@ impl Import<'_> {
             // Between the parts of a revision, the copy cannot be read. The switch compares all of it.
             if state.version == copied.cast_unsigned() {
                 self.copy.compare(copied, if self.knows_source { 1 } else { usize::MAX }).await?;
-                self.knows_source = true;
+                if !std::mem::replace(&mut self.knows_source, true) {
+                    self.copy.unverified = Some(BTreeSet::new());
+                }
             }
-            self.copy.adopt_leases().await?;
+            self.copy.leases.extend(self.copy.target.adopt_leases().await.map_err(Stopped::Drey)?);
             return self.follow(copied).await;
         }
         self.copy.unfinished.take_if(|(revision, _)| revision.cast_unsigned() != state.version);
@@ -185,7 +202,8 @@ impl Import<'_> {
 
     async fn follow(&mut self, mut copied: i64) -> Result<Option<i64>, Stopped> {
         let (mut watch, mut received) = (self.copy.source.watch(copied + 1).await?, Received::default());
-        let (mut reported, mut checks, mut is_compared) = (None, 0, false);
+        let mut reported = None;
+        let mut checks = 0;
         self.quiet.see_put(0, Instant::now());
         loop {
             let switches = match self.signal() {
@@ -194,7 +212,7 @@ impl Import<'_> {
                 Some(_) => return Ok(None),
             };
             let goal = self.copy.source.header_at(0).await?.revision;
-            let switches = switches && (self.once || self.quiet.allows_switch(goal, Instant::now())?);
+            let switches = switches && (self.once || self.has_stopped(goal).await?);
             let next_check = Instant::now() + if switches || reported.is_none() { Duration::ZERO } else { CHECK_EVERY };
             while copied < goal || Instant::now() < next_check {
                 let deadline = if copied < goal { Instant::now() + TIMEOUT_MIN } else { next_check };
@@ -210,14 +228,22 @@ impl Import<'_> {
                 }
                 copied = self.copy.changes(&mut received).await?.unwrap_or(copied);
                 self.quiet.see_put(received.last_put, Instant::now());
-            }
-            if switches && received.is_empty() && (self.once || self.quiet.allows_switch(goal, Instant::now())?) {
-                if !std::mem::replace(&mut is_compared, true) {
-                    self.copy.compare(copied, usize::MAX).await?;
-                    // That takes time, in which etcd may have changed.
-                    continue;
+                if received.is_empty() && self.copy.unverified.as_ref().is_some_and(|keys| keys.len() >= BATCH_ROWS_MAX)
+                {
+                    self.copy.verify(copied).await?;
                 }
+            }
+            let compares_all = self.copy.unverified.is_none();
+            let is_verified = received.is_empty() && self.copy.verify(copied).await?;
+            // That takes time, in which etcd may have changed.
+            if compares_all && is_verified {
+                continue;
+            }
+            if switches && is_verified && (self.once || self.quiet.allows_switch(goal, Instant::now())?) {
                 self.copy.update_leases(true).await?;
+                self.copy.renewals.warning().inspect(|warning| say(warning));
+                // Unlike the end itself, this fails if somebody else has ended the import.
+                self.copy.step(Step::Leases, ImportRequest::default()).await?;
                 self.switching_at = Some(copied);
                 return self.copy.step(Step::End, ImportRequest::default()).await.map(|_| Some(copied));
             }
@@ -231,6 +257,12 @@ impl Import<'_> {
         }
     }
 
+    /// Returns whether the programs have neither written nor renewed a lease for long enough.
+    async fn has_stopped(&mut self, revision: i64) -> Result<bool, Stopped> {
+        let is_quiet = self.quiet.allows_switch(revision, Instant::now())?;
+        Ok(self.copy.are_leases_idle().await? && is_quiet)
+    }
+
     fn report(&mut self, copied: i64) {
         let is_first = !self.once && self.signals.is_none();
         if is_first {
@@ -242,18 +274,6 @@ impl Import<'_> {
 
     fn signal(&self) -> Option<i32> {
         self.signals.as_ref()?.last()
-    }
-
-    /// Switches without etcd. None: no import has its first state.
-    async fn finish_alone(&mut self) -> Result<Option<i64>, Stopped> {
-        let state = self.copy.step(Step::Describe, ImportRequest::default()).await?;
-        let Some((cluster, copied)) = state.source.zip(state.complete_version) else { return Ok(None) };
-        if state.version > copied {
-            say(&format!("warning: only a part of revision {} was copied", state.version));
-        }
-        self.copy.target.source = cluster;
-        self.copy.adopt_leases().await?;
-        self.copy.step(Step::End, ImportRequest::default()).await.map(|_| Some(state.version.cast_signed()))
     }
 }
 
@@ -279,6 +299,12 @@ fn explain(context: &Context, copy: &Copy, stopped: Stopped) -> Failure {
             "the import has not switched",
             "a program still writes to etcd",
             "the same command, which continues; stop all writers before its signal",
+        ),
+        Stopped::StillRenewed(id) => Failure::new(
+            Exit::Unavailable,
+            "the import has not switched",
+            format!("a program still renews the lease {id:x} in etcd, so it may hold a lock there"),
+            format!("etcdctl lease timetolive --keys {id:x}, to find that program; stop it, and run the same command"),
         ),
         Stopped::Etcd(status) if is_temporary(&status) => {
             let next = "the same command, once `etcdctl endpoint health` passes";

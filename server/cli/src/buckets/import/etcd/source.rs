@@ -62,7 +62,7 @@ impl Source {
     /// have the login.
     pub(super) fn new(url: &str, has_tls: bool, args: &SourceArgs) -> Result<Source, Failure> {
         let (login, hosts) = url.rsplit_once('@').unwrap_or(("", url));
-        let has_tls = has_tls || hosts.contains("https://") || args.source_ca.is_some() || args.source_cert.is_some();
+        let has_tls = has_tls || hosts.contains("https://") || args.has_tls_options();
         let credentials = has_tls.then(|| args.source_credentials()).transpose()?;
         let member = |host: &str| {
             let host = host.rsplit("://").next().unwrap_or_default().trim().trim_end_matches('/');
@@ -130,7 +130,7 @@ impl Source {
         Ok((page.kvs, next))
     }
 
-    async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
+    pub(super) async fn range(&self, request: RangeRequest) -> Result<RangeResponse, Status> {
         self.call("/etcdserverpb.KV/Range", request).await
     }
 

@@ -1,19 +1,20 @@
 //! The keyspace into which an etcd is imported, step by step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use drey_client::proto::import_request::{Key, Step};
+use drey_client::proto::import_request::{Key, Lease, Step};
 use drey_client::proto::{ImportRequest, ImportResponse};
 use drey_client::{Bucket, Error};
 use drey_etcd_api::KeyValue;
 use drey_service::keyspace::{DEFAULT_NAME, name_for};
 use serde_json::json;
 
-use crate::buckets::import::{BATCH_BYTES_MAX, BATCH_ROWS_MAX, Losses, SourceArgs, TIMEOUT_MIN};
+use crate::buckets::import::{BATCH_BYTES_MAX, BATCH_ROWS_MAX, Losses, SourceArgs, TIMEOUT_MIN, say};
 use crate::output::printable;
 use crate::{Context, Failure};
 
-pub(super) struct Target {
+#[derive(Clone)]
+pub(in crate::buckets::import) struct Target {
     pub bucket: Bucket,
     /// The id of etcd's cluster, or the hash of a file.
     pub source: u64,
@@ -60,6 +61,33 @@ impl Target {
             rest = later;
         }
         Ok(())
+    }
+
+    /// Takes over the leases of an interrupted import, and starts their times again: their holders may
+    /// have renewed them just now.
+    pub(super) async fn adopt_leases(&self) -> Result<BTreeSet<u64>, Error> {
+        let mut ids = BTreeSet::new();
+        let mut next = Some(0);
+        while let Some(first_lease) = next {
+            let page = self.step(Step::Describe, ImportRequest { first_lease, ..ImportRequest::default() }).await?;
+            ids.extend(page.leases.iter().map(|lease| lease.id));
+            let leases = page.leases.iter().map(|lease| Lease { left_ms: lease.ttl_ms, ..*lease }).collect();
+            self.step(Step::Leases, ImportRequest { leases, ..ImportRequest::default() }).await?;
+            next = page.next_lease;
+        }
+        Ok(ids)
+    }
+
+    /// Switches without etcd. None: no import has its first state.
+    pub(in crate::buckets::import) async fn finish_alone(&mut self) -> Result<Option<i64>, Error> {
+        let state = self.step(Step::Describe, ImportRequest::default()).await?;
+        let Some((cluster, copied)) = state.source.zip(state.complete_version) else { return Ok(None) };
+        if state.version > copied {
+            say(&format!("warning: only a part of revision {} was copied", state.version));
+        }
+        self.source = cluster;
+        self.adopt_leases().await?;
+        self.step(Step::End, ImportRequest::default()).await.map(|_| Some(state.version.cast_signed()))
     }
 
     /// Prints the last lines of an import: where the keys are, and who would not see them.

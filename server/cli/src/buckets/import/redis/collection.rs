@@ -91,6 +91,20 @@ impl Reading {
         Reading { splitter: Splitter::new(key, kind), steps: steps.into() }
     }
 
+    pub(super) fn name(&self) -> Bytes {
+        self.splitter.key.as_bytes().clone()
+    }
+
+    pub(super) fn is_done(&self) -> bool {
+        self.steps.is_empty()
+    }
+
+    /// See [`Splitter::abandon`].
+    pub(super) fn abandon(&mut self, unsent: &[Part]) -> Option<Part> {
+        self.steps.clear();
+        self.splitter.abandon(unsent)
+    }
+
     /// Returns the next command, unless the collection is complete.
     pub(super) fn command(&self) -> Option<Vec<Bytes>> {
         let count = text(ELEMENTS_PER_STEP);
@@ -211,8 +225,8 @@ impl Splitter {
     }
 
     /// Ends the collection before its `unsent` parts. Returns the part that removes what was copied so far, if there is anything.
-    pub(super) fn abandon(self, unsent: &[Part]) -> Option<Part> {
+    pub(super) fn abandon(&self, unsent: &[Part]) -> Option<Part> {
         (unsent.first().map_or(self.position, |part| part.position) > 0)
-            .then(|| Part::new(self.key, Kind::List, Vec::new()))
+            .then(|| Part::new(self.key.clone(), Kind::List, Vec::new()))
     }
 }

@@ -12,11 +12,7 @@ use crate::buckets::import::{SourceArgs, check};
 use crate::{Context, Failure};
 
 /// Reads a database from all primaries, and its bucket. The origin of a key is the number of its primary.
-pub(super) async fn read(
-    context: &Context,
-    topology: &Topology,
-    (number, bucket): &(u32, String),
-) -> Result<Comparison, Failure> {
+async fn read(context: &Context, topology: &Topology, (number, bucket): &(u32, String)) -> Result<Comparison, Failure> {
     let mut comparison = Comparison::new(Times::Equal);
     for (origin, primary) in (0..).zip(&topology.primaries) {
         comparison.add_source(&mut Scanner::new(std::slice::from_ref(primary), *number)?, origin)?;

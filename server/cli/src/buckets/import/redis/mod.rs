@@ -51,7 +51,7 @@ impl Summaries {
             check(&bucket, rows)?
         } else {
             databases.create(context, &bucket).await?;
-            follow::claims::abandon(context, &bucket).await?;
+            follow::marks::abandon(context, &bucket).await?;
             copy(context, &bucket, rows, 0).await?
         };
         match &mut self.all {

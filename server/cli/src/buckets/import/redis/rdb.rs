@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Seek};
+use std::io::{BufRead, BufReader, Read, Seek};
 use std::path::Path;
 
 use bytes::Bytes;
@@ -20,6 +20,8 @@ use crate::{Exit, Failure};
 
 const BUFFER_BYTES: usize = 256 << 10;
 const LIBRARIES_BYTES_MAX: usize = 2 * VALUE_BYTES_MAX;
+/// The length of the random text around a copy whose size is not known in advance.
+pub(super) const END_MARK_BYTES: usize = 40;
 
 pub(super) struct RdbRows<R> {
     reader: FileReader<R>,
@@ -66,8 +68,10 @@ impl<'a> RdbRows<BufReader<&'a File>> {
 
 impl<R: BufRead> RdbRows<R> {
     pub(super) fn open(input: R, name: String, is_file: bool) -> Result<RdbRows<R>, Failure> {
+        let mut reader = FileReader::open(input).map_err(|error| explain(&name, is_file, &error))?;
+        reader.keeps_expired = !is_file;
         Ok(RdbRows {
-            reader: FileReader::open(input).map_err(|error| explain(&name, is_file, &error))?,
+            reader,
             name,
             is_file,
             database: None,
@@ -82,6 +86,17 @@ impl<R: BufRead> RdbRows<R> {
 
     pub(super) fn is_base_of_log(&self) -> bool {
         self.reader.is_base_of_log
+    }
+
+    pub(super) fn selected_database(&self) -> u32 {
+        self.reader.selected_database
+    }
+
+    /// Returns whether the file ends after its checksum. `redis-cli --rdb -` leaves the mark of the transfer there.
+    fn is_at_end(&mut self) -> Result<bool, Error> {
+        let mut rest = Vec::new();
+        self.reader.reader().take(END_MARK_BYTES as u64 + 1).read_to_end(&mut rest)?;
+        Ok(rest.is_empty() || (rest.len() == END_MARK_BYTES && rest.iter().all(u8::is_ascii_hexdigit)))
     }
 
     /// Begins the next database with keys, once all rows of the last one are read.
@@ -104,7 +119,7 @@ impl<R: BufRead> RdbRows<R> {
             match self.reader.next_record(runtime::now().wall_ms)? {
                 Some(Record::Key(key, content)) => return Ok(Some((key, content))),
                 Some(Record::Library(code)) => self.libraries.push(code),
-                None if self.is_file && !self.reader.reader().fill_buf()?.is_empty() => {
+                None if self.is_file && !self.is_at_end()? => {
                     return Err(Error::Unknown(
                         "the commands that follow the keys, as in an append-only file".to_owned(),
                     ));
@@ -127,7 +142,10 @@ impl<R: BufRead> RdbRows<R> {
             (Current::Continues(splitter), Content::Elements { elements, .. }) => {
                 self.add_elements(splitter, elements, more, ttl_ms)
             }
-            _ if left_ms.is_some_and(|left_ms| left_ms <= 0) => self.notes.count("skipped keys that have expired", 1),
+            // A replica keeps them, because the commands that follow its copy may renew them.
+            _ if self.is_file && left_ms.is_some_and(|left_ms| left_ms <= 0) => {
+                self.notes.count("skipped keys that have expired", 1)
+            }
             (_, content) => match Key::new(name.clone()) {
                 Ok(key) => self.begin(key, content, ttl_ms),
                 Err(_) => self.losses.add(&name, BAD_NAME),

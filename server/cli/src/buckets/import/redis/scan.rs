@@ -1,7 +1,7 @@
 //! A running Redis or Valkey as the source of an import. It only gets commands that read.
 //!
 //! Each step of `SCAN` first asks for the types and sizes of its keys, so that it fetches a bounded
-//! amount at once.
+//! amount at once. Small collections are read side by side, in shared pipelines.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -15,13 +15,15 @@ use drey_service::collections::{Element, Kind, Part};
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer, SimpleString};
 
 use super::collection::Reading;
-use super::link::{Link, Server, words};
+use super::link::{Link, Server};
 use crate::Failure;
 use crate::buckets::import::{Losses, Source};
 
 const KEYS_PER_STEP: usize = 500;
 /// About the most bytes of values that are requested at once.
 const FETCHED_BYTES_MAX: usize = 4 << 20;
+/// The size that is assumed for a collection if the server does not tell it.
+const UNKNOWN_BYTES: usize = 16 << 10;
 
 const GONE: &str = "skipped keys that expired or changed their type meanwhile";
 pub(super) const BAD_NAME: &str = "its name is empty or too long";
@@ -40,44 +42,42 @@ pub(super) struct Scanner {
     cursor: Option<Bytes>,
     /// The strings that are still to be fetched, with their sizes.
     keys: VecDeque<(Bytes, usize)>,
-    collections: Vec<Reading>,
-    rows: VecDeque<Row>,
+    collections: VecDeque<(Reading, usize)>,
+    /// The collections in progress, each with the rows that it holds back: those of one key must be adjacent.
+    readings: Vec<(Reading, Vec<FetchedRow>)>,
+    rows: VecDeque<FetchedRow>,
     /// False for a Redis before 7.4.
     may_expire_fields: bool,
-    fetched_at: Instant,
     notes: Notes,
     losses: Losses,
 }
 
-fn connect(server: &Server, database: u32) -> Result<Link, Failure> {
-    let mut link = server.connect()?;
-    if database > 0 {
-        link.ask(words(&format!("SELECT {database}")))?;
-    }
-    Ok(link)
-}
+/// A row, and the moment from which its time to live counts.
+type FetchedRow = (Row, Instant);
 
 impl Scanner {
     /// Reads all keys of a database from these servers, of which there is at least one.
     pub(super) fn new(servers: &[Server], database: u32) -> Result<Scanner, Failure> {
-        Ok(Scanner {
-            link: connect(&servers[0], database)?,
-            next_servers: servers[1..].to_vec(),
-            database,
-            chosen: Vec::new(),
-            cursor: Some("0".into()),
-            keys: VecDeque::new(),
-            collections: Vec::new(),
-            rows: VecDeque::new(),
-            may_expire_fields: true,
-            fetched_at: Instant::now(),
-            notes: Notes::default(),
-            losses: Losses::default(),
-        })
+        let without_keys = Scanner::of_keys(servers[0].connect_to(database)?, database, Vec::new());
+        Ok(Scanner { next_servers: servers[1..].to_vec(), cursor: Some("0".into()), ..without_keys })
     }
 
-    pub(super) fn of_keys(server: &Server, database: u32, chosen: Vec<Bytes>) -> Result<Scanner, Failure> {
-        Ok(Scanner { chosen, cursor: None, ..Scanner::new(std::slice::from_ref(server), database)? })
+    /// Reads some keys of the database that a link has selected.
+    pub(super) fn of_keys(link: Link, database: u32, chosen: Vec<Bytes>) -> Scanner {
+        Scanner {
+            link,
+            next_servers: Vec::new(),
+            database,
+            chosen,
+            cursor: None,
+            keys: VecDeque::new(),
+            collections: VecDeque::new(),
+            readings: Vec::new(),
+            rows: VecDeque::new(),
+            may_expire_fields: true,
+            notes: Notes::default(),
+            losses: Losses::default(),
+        }
     }
 
     fn scan(&mut self, cursor: Bytes) -> Result<(), Failure> {
@@ -90,126 +90,165 @@ impl Scanner {
         let mut keys = Vec::new();
         for key in found {
             let BulkString(key) = key else { return Err(self.link.server.unexpected()) };
-            let key = Bytes::from(key);
-            match Key::new(key.clone()) {
-                Ok(_) => keys.push(key),
-                Err(_) => self.losses.add(&key, BAD_NAME),
-            }
+            keys.push(key.into());
         }
         self.inspect(keys)
     }
 
     /// Asks for the types and sizes of keys.
-    fn inspect(&mut self, keys: Vec<Bytes>) -> Result<(), Failure> {
-        self.send_for_each(&keys, ["TYPE", "STRLEN"])?;
-        for key in keys {
-            let (SimpleString(kind), size) = (self.link.receive()?, self.link.receive()?) else {
-                return Err(self.link.server.unexpected());
-            };
-            match (&*String::from_utf8_lossy(&kind), size) {
-                ("string", Integer(size)) if size as usize > VALUE_BYTES_MAX => {
-                    self.notes.count(LONG_STRINGS, 1);
-                    self.collections.extend(Key::new(key).map(|key| Reading::new(key, Kind::Bitmap)));
-                }
-                ("string", Integer(size)) => self.keys.push_back((key, size as usize)),
-                ("string" | "none", _) => self.notes.count(GONE, 1),
-                (name, _) => match name.parse() {
-                    Ok(kind) => self.collections.extend(Key::new(key).map(|key| Reading::new(key, kind))),
-                    Err(_) => self.losses.add(&key, &format!("it has the type {}", printable(name, 32))),
+    fn inspect(&mut self, names: Vec<Bytes>) -> Result<(), Failure> {
+        let types = self.link.ask_all(names.iter().map(|name| vec!["TYPE".into(), name.clone()]))?;
+        let mut keys = Vec::<(Key, Option<Kind>)>::new();
+        for (name, reply) in names.into_iter().zip(types) {
+            let SimpleString(kind) = self.link.check(reply)? else { return Err(self.link.server.unexpected()) };
+            match (&*String::from_utf8_lossy(&kind), Key::new(name.clone())) {
+                ("none", _) => self.notes.count(GONE, 1),
+                (_, Err(_)) => self.losses.add(&name, BAD_NAME),
+                ("string", Ok(key)) => keys.push((key, None)),
+                (kind, Ok(key)) => match kind.parse() {
+                    Ok(kind) => keys.push((key, Some(kind))),
+                    Err(_) => self.losses.add(&name, &format!("it has the type {}", printable(kind, 32))),
                 },
             }
         }
+        let sizes = self.link.ask_all(keys.iter().map(|(key, kind)| match kind {
+            None => vec!["STRLEN".into(), key.as_bytes().clone()],
+            Some(_) => vec!["MEMORY".into(), "USAGE".into(), key.as_bytes().clone()],
+        }))?;
+        for ((key, kind), size) in keys.into_iter().zip(sizes) {
+            match (kind, size) {
+                (Some(kind), Integer(size)) => self.collections.push_back((Reading::new(key, kind), size as usize)),
+                (Some(kind), _) => self.collections.push_back((Reading::new(key, kind), UNKNOWN_BYTES)),
+                (None, Integer(size)) if size as usize > VALUE_BYTES_MAX => {
+                    self.notes.count(LONG_STRINGS, 1);
+                    self.collections.push_back((Reading::new(key, Kind::Bitmap), size as usize));
+                }
+                (None, Integer(size)) => self.keys.push_back((key.as_bytes().clone(), size as usize)),
+                (None, other) => self.link.check(other).map(|_| self.notes.count(GONE, 1))?,
+            }
+        }
         Ok(())
+    }
+
+    /// Sends a command for each key, and returns its reply with the key's time to live.
+    fn ask_with_ttls(&mut self, commands: Vec<(Vec<Bytes>, Bytes)>) -> Result<Vec<[OwnedFrame; 2]>, Failure> {
+        let commands = commands.into_iter().flat_map(|(command, key)| [command, vec!["PTTL".into(), key]]);
+        let mut replies = self.link.ask_all(commands)?.into_iter();
+        let pairs = std::iter::from_fn(|| replies.next().zip(replies.next()));
+        pairs.map(|(reply, ttl)| Ok([self.link.check(reply)?, self.link.check(ttl)?])).collect()
     }
 
     fn fetch(&mut self) -> Result<(), Failure> {
-        let (mut keys, mut bytes) = (Vec::new(), 0);
-        while let Some((key, size)) = self.keys.pop_front_if(|_| bytes < FETCHED_BYTES_MAX) {
-            keys.push(key);
-            bytes += size;
-        }
-        self.send_for_each(&keys, ["GET", "PTTL"])?;
-        for key in keys {
-            match (self.link.receive()?, self.link.receive()?) {
-                (BulkString(value), _) if value.len() > VALUE_BYTES_MAX => self.losses.add(&key, TOO_LARGE),
-                (BulkString(value), Integer(ttl_ms @ (-1 | 1..))) => self.push(key, value.into(), ttl_ms, None),
+        let keys = take_bounded(&mut self.keys);
+        let commands = keys.iter().map(|key| (vec!["GET".into(), key.clone()], key.clone())).collect();
+        for (key, replies) in keys.into_iter().zip(self.ask_with_ttls(commands)?) {
+            match replies {
+                [BulkString(value), _] if value.len() > VALUE_BYTES_MAX => self.losses.add(&key, TOO_LARGE),
+                [BulkString(value), Integer(ttl_ms @ (-1 | 1..))] => {
+                    let row = self.row(key, value.into(), ttl_ms, None);
+                    self.rows.push_back(row);
+                }
                 _ => self.notes.count(GONE, 1),
             }
         }
-        self.fetched_at = Instant::now();
         Ok(())
     }
 
-    /// Takes the next step of a collection.
-    fn fetch_elements(&mut self, mut reading: Reading) -> Result<(), Failure> {
-        let (Some(command), key) = (reading.command(), reading.splitter.key.as_bytes().clone()) else { return Ok(()) };
-        self.link.send([command, vec!["PTTL".into(), key.clone()]])?;
-        let (mut elements, ttl) = (reading.take(&self.link.receive()?), self.link.receive()?);
-        if let Some(fields) =
-            elements.as_mut().filter(|fields| reading.splitter.kind == Kind::Hash && !fields.is_empty())
-        {
-            self.add_times_to_live(&key, fields)?;
+    /// Takes the next step of the collections in progress. The first one holds no rows back, and goes on alone if the
+    /// others hold too much.
+    fn fetch_elements(&mut self) -> Result<(), Failure> {
+        let held = self.readings.iter().flat_map(|(_, rows)| rows).filter_map(|(row, _)| row.part.as_ref());
+        let count = if held.map(|part| part.size()).sum::<usize>() > FETCHED_BYTES_MAX { 1 } else { usize::MAX };
+        let mut readings = std::mem::take(&mut self.readings);
+        let mut active: Vec<_> = readings.iter_mut().take(count).filter(|(reading, _)| !reading.is_done()).collect();
+        let commands = active.iter().filter_map(|(reading, _)| Some((reading.command()?, reading.name()))).collect();
+        let replies = self.ask_with_ttls(commands)?;
+        let mut steps: Vec<_> =
+            active.iter_mut().zip(&replies).map(|((reading, _), [reply, _])| reading.take(reply)).collect();
+        let hashes = active.iter().zip(&mut steps).filter(|((reading, _), _)| reading.splitter.kind == Kind::Hash);
+        self.add_times_to_live(
+            hashes.filter_map(|((reading, _), step)| Some((reading.name(), step.as_mut()?))).collect(),
+        )?;
+        for (((reading, rows), elements), [_, ttl]) in active.into_iter().zip(steps).zip(replies) {
+            rows.extend(self.rows_of_step(reading, elements, &ttl));
         }
+        let done = readings.iter().take_while(|(reading, _)| reading.is_done()).count();
+        self.rows.extend(readings.iter_mut().take(done + 1).flat_map(|(_, rows)| std::mem::take(rows)));
+        self.readings = readings.split_off(done);
+        Ok(())
+    }
+
+    fn rows_of_step(
+        &mut self,
+        reading: &mut Reading,
+        elements: Option<Vec<Element>>,
+        ttl: &OwnedFrame,
+    ) -> Vec<FetchedRow> {
+        let key = reading.name();
         let parts = elements.map(|elements| reading.parts(elements));
-        self.fetched_at = Instant::now();
         match (&parts, ttl) {
             (Some(parts), _) if parts.iter().any(|part| part.check().is_err()) => self.losses.add(&key, TOO_LARGE),
-            (Some(_), Integer(ttl_ms @ (-1 | 1..))) => {
-                parts.into_iter().flatten().for_each(|part| self.push(key.clone(), Bytes::new(), ttl_ms, Some(part)));
-                self.collections.push(reading);
-                return Ok(());
+            (Some(_), &Integer(ttl_ms @ (-1 | 1..))) => {
+                let row = |part| self.row(key.clone(), Bytes::new(), ttl_ms, Some(part));
+                return parts.into_iter().flatten().map(row).collect();
             }
             _ => self.notes.count(GONE, 1),
         }
-        reading
-            .splitter
-            .abandon(&parts.unwrap_or_default())
-            .into_iter()
-            .for_each(|empty| self.push(key.clone(), Bytes::new(), -1, Some(empty)));
-        Ok(())
+        let empty = reading.abandon(&parts.unwrap_or_default());
+        Vec::from_iter(empty.map(|empty| self.row(key, Bytes::new(), -1, Some(empty))))
     }
 
-    /// Completes the fields of a hash that expire. One that has expired meanwhile gets a last millisecond.
-    fn add_times_to_live(&mut self, key: &Bytes, fields: &mut [Element]) -> Result<(), Failure> {
-        if !self.may_expire_fields {
-            return Ok(());
-        }
-        let start = ["HPTTL".into(), key.clone(), "FIELDS".into(), fields.len().to_string().into()];
-        let command: Vec<Bytes> = start.into_iter().chain(fields.iter().map(|field| field[0].clone())).collect();
-        self.link.send([command])?;
-        match self.link.receive_any()? {
-            Array(times) => {
-                for (field, time) in fields.iter_mut().zip(times) {
-                    if let Integer(ttl_ms @ (-2 | 0..)) = time {
-                        field.push(ttl_ms.clamp(1, TTL_MS_MAX as i64).to_string().into());
+    /// Completes the fields of hashes that expire. One that has expired meanwhile gets a last millisecond.
+    fn add_times_to_live(&mut self, mut hashes: Vec<(Bytes, &mut Vec<Element>)>) -> Result<(), Failure> {
+        hashes.retain(|(_, fields)| self.may_expire_fields && !fields.is_empty());
+        let replies = self.link.ask_all(hashes.iter().map(|(key, fields)| {
+            let start = ["HPTTL".into(), key.clone(), "FIELDS".into(), fields.len().to_string().into()];
+            start.into_iter().chain(fields.iter().map(|field| field[0].clone())).collect()
+        }))?;
+        for ((key, fields), reply) in hashes.into_iter().zip(replies) {
+            match reply {
+                Array(times) => {
+                    for (field, time) in fields.iter_mut().zip(times) {
+                        if let Integer(ttl_ms @ (-2 | 0..)) = time {
+                            field.push(ttl_ms.clamp(1, TTL_MS_MAX as i64).to_string().into());
+                        }
                     }
                 }
+                OwnedFrame::Error(error) if error.starts_with("ERR unknown command") => self.may_expire_fields = false,
+                OwnedFrame::Error(error) if error.starts_with("NOPERM") || error.starts_with("ERR") => {
+                    self.losses.add(&key, "its fields lack their times to live, because HPTTL has failed");
+                }
+                other => self.link.check(other).map(drop)?,
             }
-            OwnedFrame::Error(error) if error.starts_with("ERR unknown command") => self.may_expire_fields = false,
-            _ => self.losses.add(key, "its fields lack their times to live, because HPTTL has failed"),
         }
         Ok(())
     }
 
-    fn push(&mut self, key: Bytes, value: Bytes, ttl_ms: i64, part: Option<Part>) {
+    fn row(&mut self, key: Bytes, value: Bytes, ttl_ms: i64, part: Option<Part>) -> FetchedRow {
         let ttl_ms = u64::try_from(ttl_ms).ok();
         if ttl_ms > Some(TTL_MS_MAX) {
             self.notes.count(CUT_TIME, 1);
         }
-        self.rows.push_back(Row { key, value, ttl_ms: ttl_ms.min(Some(TTL_MS_MAX)), part: part.map(Box::new) });
+        (Row { key, value, ttl_ms: ttl_ms.min(Some(TTL_MS_MAX)), part: part.map(Box::new) }, Instant::now())
     }
+}
 
-    fn send_for_each(&mut self, keys: &[Bytes], names: [&'static str; 2]) -> Result<(), Failure> {
-        let commands = keys.iter().flat_map(|key| names.map(|name| [name.into(), key.clone()]));
-        self.link.send(commands)
+/// Takes the next items that may be fetched together, by their sizes.
+fn take_bounded<T>(items: &mut VecDeque<(T, usize)>) -> Vec<T> {
+    let mut taken = Vec::new();
+    let mut room = FETCHED_BYTES_MAX;
+    while let Some((item, size)) = items.pop_front_if(|(_, size)| taken.is_empty() || *size <= room) {
+        taken.push(item);
+        room = room.saturating_sub(size);
     }
+    taken
 }
 
 impl Source for Scanner {
     fn next_row(&mut self) -> Result<Option<Row>, Failure> {
         loop {
-            if let Some(row) = self.rows.pop_front() {
-                let waited_ms = self.fetched_at.elapsed().as_millis() as u64;
+            if let Some((row, fetched_at)) = self.rows.pop_front() {
+                let waited_ms = fetched_at.elapsed().as_millis() as u64;
                 return Ok(Some(Row {
                     ttl_ms: row.ttl_ms.map(|ttl_ms| ttl_ms.saturating_sub(waited_ms).max(1)),
                     ..row
@@ -217,15 +256,18 @@ impl Source for Scanner {
             }
             if !self.keys.is_empty() {
                 self.fetch()?;
-            } else if let Some(reading) = self.collections.pop() {
-                self.fetch_elements(reading)?;
+            } else if !self.readings.is_empty() {
+                self.fetch_elements()?;
+            } else if !self.collections.is_empty() {
+                self.readings =
+                    take_bounded(&mut self.collections).into_iter().map(|reading| (reading, Vec::new())).collect();
             } else if let Some(cursor) = self.cursor.take() {
                 self.scan(cursor)?;
             } else if !self.chosen.is_empty() {
                 let keys = self.chosen.split_off(self.chosen.len().saturating_sub(KEYS_PER_STEP));
                 self.inspect(keys)?;
             } else if let Some(server) = self.next_servers.pop() {
-                self.link = connect(&server, self.database)?;
+                self.link = server.connect_to(self.database)?;
                 self.cursor = Some("0".into());
             } else {
                 return Ok(None);

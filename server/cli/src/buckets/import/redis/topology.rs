@@ -1,20 +1,30 @@
 //! Finds the servers that have the data: the one of a URL, the primary that a Sentinel names, or the
 //! primaries of a cluster.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::link::{Link, Server, words};
+use super::link::{Info, Link, Server, words};
 use super::url::{RedisUrl, SENTINEL_PASSWORD_VARIABLE, SENTINEL_USAGE};
 use crate::output::printable;
 use crate::{Exit, Failure};
 
 const SLOTS: i64 = 16_384;
+/// How long a replica may need for the writes that its primary has.
+const REPLICA_LAG_MAX: Duration = Duration::from_secs(1);
+
+/// The number of the primary for each range of slots, by its last slot.
+type Slots = BTreeMap<u16, u16>;
 
 pub(super) struct Topology {
     pub primaries: Vec<Server>,
+    /// What each of them has said about itself.
+    pub infos: Vec<Info>,
+    slots: Slots,
     /// Those with keys, and the numbers of these. None if the user lacks the permission for `INFO`.
     pub databases: Option<BTreeMap<u32, u64>>,
     /// A hash that changes when a primary restarts, or another server becomes one.
@@ -59,31 +69,93 @@ impl Topology {
             // Each user may send `HELLO`.
             let is_cluster =
                 matches!(link.try_ask("HELLO 2")?, Array(fields) if fields.contains(&BulkString("cluster".into())));
-            let primaries = if is_cluster { primaries_of_cluster(&mut link)? } else { vec![link.server] };
-            return Ok(Topology { primaries, databases: None, incarnation: 0 });
+            let (primaries, slots) = primaries_at(link, is_cluster)?;
+            return Ok(Topology { primaries, slots, infos: Vec::new(), databases: None, incarnation: 0 });
         };
         let what = format!("cannot import from Redis at {}", link.server.address);
         if behind_sentinel.is_some() && info.get("role") != "master" {
             let why = "Sentinel names it as the primary, but it is a replica";
             return Err(Failure::new(Exit::Unavailable, what, why, "the same command, after the failover"));
         }
-        let primaries =
-            if info.get("cluster_enabled") == "1" { primaries_of_cluster(&mut link)? } else { vec![link.server] };
+        let (primaries, slots) = primaries_at(link, info.get("cluster_enabled") == "1")?;
+        Topology::of(primaries, slots)
+    }
+
+    fn of(primaries: Vec<Server>, slots: Slots) -> Result<Topology, Failure> {
+        let mut infos = Vec::new();
         let (mut databases, mut incarnation) = (BTreeMap::new(), 0);
         for primary in &primaries {
             let info = primary.connect()?.info("INFO")?.unwrap_or_default();
             if info.get("loading") == "1" {
                 return Err(primary.refusal("LOADING it is still reading its data"));
             }
+            if info.is_shutting_down() {
+                return Err(primary.lost(&"it is shutting down"));
+            }
             if info.get("master_link_status") == "down" {
+                let what = format!("cannot import from Redis at {}", primary.address);
                 let why = "it is a replica without a link to its primary, so it may lack the latest writes";
-                let failure = Failure::new(Exit::Refused, what, why, "the address of the primary");
+                let failure = Failure::new(primary.exit_in_transition(), what, why, "the address of the primary");
                 return Err(failure.or("REPLICAOF NO ONE there, if the primary is gone"));
             }
             incarnation ^= xxh3_64(info.get("run_id").as_bytes());
             info.databases().for_each(|(number, keys)| *databases.entry(number).or_default() += keys);
+            infos.push(info);
         }
-        Ok(Topology { primaries, databases: Some(databases), incarnation })
+        Ok(Topology { primaries, infos, slots, databases: Some(databases), incarnation })
+    }
+
+    /// Asks the same primaries again. Fails if one has restarted.
+    pub(super) fn refreshed(&self) -> Result<Topology, Failure> {
+        let latest = Topology::of(self.primaries.clone(), self.slots.clone())?;
+        self.check_same(&latest).map(|()| latest)
+    }
+
+    pub(super) fn check_same(&self, latest: &Topology) -> Result<(), Failure> {
+        match latest.incarnation == self.incarnation {
+            true => Ok(()),
+            false => Err(self.primaries[0].lost(&"it has restarted, or another server is the primary now")),
+        }
+    }
+
+    /// If the source is a replica, waits until it has all that its own primary has. Returns a note if that cannot be
+    /// asked.
+    pub(super) fn wait_for_own_primary(&self) -> Result<Option<String>, Failure> {
+        let ([replica], [info]) = (&self.primaries[..], &self.infos[..]) else { return Ok(None) };
+        if info.get("role") != "slave" {
+            return Ok(None);
+        }
+        let offset_of = |server: &Server| {
+            let own = server.connect().ok()?.info("INFO replication").ok()??;
+            let offset = own.get("master_repl_offset").parse::<u64>().ok()?;
+            (own.get("master_replid") == info.get("master_replid")).then_some(offset)
+        };
+        let fields = ["master_host", "master_port"].map(|name| BulkString(info.get(name).into()));
+        let address = address_in(&Array(fields.into()), replica).unwrap_or_default();
+        let Some(goal) = offset_of(&Server { address: address.clone(), timeout: REPLICA_LAG_MAX, ..replica.clone() })
+        else {
+            return Ok(Some(format!(
+                "the source is a replica, and its primary at {address} did not say whether it lags"
+            )));
+        };
+        let began = Instant::now();
+        while offset_of(replica) < Some(goal) {
+            if began.elapsed() > REPLICA_LAG_MAX {
+                return Err(replica.lost(&"it is a replica, and lacks the latest writes of its primary"));
+            }
+            std::thread::sleep(REPLICA_LAG_MAX / 20);
+        }
+        Ok(None)
+    }
+
+    /// Groups keys by the numbers of their primaries.
+    pub(super) fn by_primary(&self, keys: impl Iterator<Item = Bytes>) -> BTreeMap<u16, Vec<Bytes>> {
+        let mut groups = BTreeMap::<u16, Vec<Bytes>>::new();
+        for key in keys {
+            let range = self.slots.range(redis_protocol::redis_keyslot(&key)..).next();
+            groups.entry(range.map_or(0, |(_, primary)| *primary)).or_default().push(key);
+        }
+        groups
     }
 
     pub(super) fn numbers(&self) -> impl Iterator<Item = u32> {
@@ -134,21 +206,32 @@ fn only_service(link: &mut Link) -> Result<Option<String>, Failure> {
     }
 }
 
-fn primaries_of_cluster(link: &mut Link) -> Result<Vec<Server>, Failure> {
+fn primaries_at(mut link: Link, is_cluster: bool) -> Result<(Vec<Server>, Slots), Failure> {
+    if !is_cluster {
+        return Ok((vec![link.server], Slots::new()));
+    }
     let ranges = link.ask(words("CLUSTER SLOTS"));
     let ranges = ranges.map_err(|failure| failure.or("for a cluster, also the right +cluster|slots"))?;
-    let (server, mut addresses, mut slots) = (&link.server, BTreeSet::new(), 0_i64);
+    let server = &link.server;
+    let mut last_slots = BTreeMap::<String, Vec<u16>>::new();
+    let mut slots = 0;
     let Array(ranges) = ranges else { return Err(server.unexpected()) };
     for range in &ranges {
         let Array(fields) = range else { return Err(server.unexpected()) };
         let [Integer(first @ 0..SLOTS), Integer(last @ 0..SLOTS), primary, ..] = &fields[..] else {
             return Err(server.unexpected());
         };
-        addresses.insert(address_in(primary, server).ok_or_else(|| server.unexpected())?);
+        last_slots
+            .entry(address_in(primary, server).ok_or_else(|| server.unexpected())?)
+            .or_default()
+            .push(*last as u16);
         slots += last - first + 1;
     }
     if slots != SLOTS {
         return Err(server.refusal(&format!("CLUSTERDOWN only {slots} of the {SLOTS} slots have a primary")));
     }
-    Ok(addresses.into_iter().map(|address| Server { address, ..server.clone() }).collect())
+    let slots =
+        (0..).zip(last_slots.values()).flat_map(|(primary, lasts)| lasts.iter().map(move |last| (*last, primary)));
+    let primaries = last_slots.keys().map(|address| Server { address: address.clone(), ..server.clone() });
+    Ok((primaries.collect(), slots.collect()))
 }

@@ -14,6 +14,7 @@ pub(super) const SENTINEL_USAGE: &str =
     "drey import [BUCKET] redis+sentinel://[USER:PASSWORD@]HOST[:PORT][,HOST[:PORT]]/SERVICE[/DATABASE]";
 pub(crate) const SENTINEL_PASSWORD_VARIABLE: &str = "DREY_SENTINEL_PASSWORD";
 
+#[derive(Clone)]
 pub(in crate::buckets::import) struct RedisUrl {
     /// At least one. Each leads to the same data.
     pub(super) servers: Vec<Server>,
@@ -55,13 +56,22 @@ impl RedisUrl {
         let database =
             database.map_err(|_| invalid("only the number of a database may follow the host").or(SENTINEL_USAGE))?;
         let database = database.or(args.database);
+        if !has_tls && (args.source_server_name.is_some() || args.source_fingerprint.is_some()) {
+            return Err(invalid("only rediss:// has a certificate to verify"));
+        }
         let credentials = has_tls.then(|| args.source_credentials()).transpose()?;
         let server = |host: &str| {
             let default = if is_sentinel { "26379" } else { "6379" };
             let (host, port) = host.rsplit_once(':').filter(|_| !host.ends_with(']')).unwrap_or((host, default));
             let port: u16 = port.parse().map_err(|_| invalid("its port is not a number"))?;
             let address = format!("{}:{port}", if host.is_empty() { "127.0.0.1" } else { host });
-            Ok(Server { address, credentials: credentials.clone(), login: arguments_of_auth(login), timeout })
+            Ok(Server {
+                address,
+                credentials: credentials.clone(),
+                login: arguments_of_auth(login),
+                timeout,
+                is_followed: false,
+            })
         };
         Ok(Some(RedisUrl {
             servers: hosts.split(',').map(server).collect::<Result<_, Failure>>()?,

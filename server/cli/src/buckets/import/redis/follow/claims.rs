@@ -1,103 +1,218 @@
-//! The buckets that an import follows into.
-//!
-//! A copy begins by emptying its bucket. So the bucket must be empty, or have the mark of an unfinished
-//! import of the same source. While that import follows, each of its writes ends with the mark. A key that
-//! is newer than the mark proves that a program uses the bucket, which is then left alone.
+//! The buckets that an import follows into. Each must be empty, or have an unfinished import of the same source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 
-use bytes::Bytes;
-use drey_client::{Bucket, Code, Error, Scan};
+use drey_client::proto::replicate_request::Step;
+use drey_client::proto::{BucketImport, ReplicateRequest};
+use drey_client::{Client, Code, Error, Scan};
 
+use super::marks::{MARK, Mark};
+use super::progress::Progress;
+use super::target::Target;
 use crate::buckets::import::redis::databases::Databases;
+use crate::buckets::import::redis::link::Info;
 use crate::buckets::import::redis::topology::Topology;
-use crate::buckets::import::{TIMEOUT_MIN, failed, has_default_ttl};
+use crate::buckets::import::{TIMEOUT_MIN, abort, failed, say};
 use crate::output::{printable, shell_word};
 use crate::{Context, Exit, Failure};
-
-pub(crate) const MARK: &str = "drey:unfinished-import";
-/// The mark has one of these, the name of the source, a space, and the incarnation that was copied.
-const COPYING: &str = "copying ";
-const FOLLOWING: &str = "following ";
 
 /// A restarted source counts as damaged if it lacks more than one in so many keys.
 const LOST_SHARE: u64 = 10;
 
 pub(super) struct Claims<'a> {
-    context: &'a Context,
+    pub context: &'a Context,
+    client: Client,
     pub databases: Databases,
     source: String,
     /// By the numbers of their databases.
-    buckets: BTreeMap<u32, String>,
-    is_following: bool,
-    incarnation: u64,
+    pub targets: BTreeMap<u32, Target>,
 }
 
-/// Removes the mark of an unfinished import, because the bucket gets other keys now.
-pub(in crate::buckets::import) async fn abandon(context: &Context, name: &str) -> Result<(), Failure> {
-    let bucket = context.client.bucket(name);
-    let remove = async { if bucket.get(MARK).await?.is_some() { bucket.delete(MARK).await.map(drop) } else { Ok(()) } };
-    remove.await.map_err(|error| failed(context, name, format!("cannot import into bucket `{name}`"), &error))
+/// What an earlier import of the same source has left in a bucket.
+struct Unfinished {
+    number: u32,
+    name: String,
+    import: Option<BucketImport>,
+    mark: Option<Mark>,
+}
+
+pub(super) fn cannot_import(context: &Context, name: &str, error: &Error) -> Failure {
+    failed(context, name, format!("cannot import into bucket `{name}`"), error)
 }
 
 impl<'a> Claims<'a> {
     pub(super) fn new(context: &'a Context, databases: Databases, source: String) -> Claims<'a> {
-        Claims { context, databases, source, buckets: BTreeMap::new(), is_following: false, incarnation: 0 }
+        let client = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN));
+        Claims { context, client, databases, source, targets: BTreeMap::new() }
     }
 
-    pub(super) fn targets(&self) -> Vec<(u32, String)> {
-        self.buckets.clone().into_iter().collect()
+    pub(super) fn names(&self) -> Vec<(u32, String)> {
+        self.targets.iter().map(|(number, target)| (*number, target.bucket.name().to_owned())).collect()
     }
 
-    pub(super) fn bucket(&self, name: &str) -> Bucket {
-        self.context.client.with_timeout(self.context.client.timeout().max(TIMEOUT_MIN)).bucket(name)
+    fn label(&self) -> String {
+        format!("Redis at {}", printable(self.source.as_bytes()))
     }
 
-    pub(super) fn failed(&self, name: &str, error: &Error) -> Failure {
-        failed(self.context, name, format!("cannot import into bucket `{name}`"), error)
-    }
-
-    /// Returns the value of the mark.
-    pub(super) fn mark(&self) -> Bytes {
-        format!("{}{} {}", if self.is_following { FOLLOWING } else { COPYING }, self.source, self.incarnation).into()
-    }
-
-    /// Claims the buckets that an earlier import of this source has left. Returns whether all were complete.
-    pub(super) async fn adopt(&mut self) -> Result<bool, Failure> {
-        let mut are_complete = true;
+    /// A source is also the same under another address, if one of its `primaries` continues the copied history.
+    async fn find_unfinished(&self, primaries: &[Info]) -> Result<Vec<Unfinished>, Failure> {
+        let mut found = Vec::new();
         for (number, name) in self.databases.possible_targets()? {
-            let mark = match self.bucket(&name).get(MARK).await {
-                Err(error) if matches!(error.code, Code::BucketNotFound | Code::PermissionDenied) => None,
-                mark => mark.map_err(|error| self.failed(&name, &error))?,
+            let failed = |error| cannot_import(self.context, &name, &error);
+            let import = match self.client.describe_bucket(&name).await {
+                Err(error) if matches!(error.code, Code::BucketNotFound | Code::PermissionDenied) => continue,
+                described => described.map_err(failed)?.importing,
             };
-            let Some(mark) = mark else { continue };
-            let mark = String::from_utf8_lossy(&mark.value);
-            let incarnation_at = |stage| mark.strip_prefix(&format!("{stage}{} ", self.source))?.parse().ok();
-            if let Some(incarnation) = incarnation_at(COPYING).or(incarnation_at(FOLLOWING)) {
-                are_complete &= mark.starts_with(FOLLOWING);
-                self.incarnation = incarnation;
-                self.buckets.insert(number, name);
+            let mark = Mark::read(&self.client.bucket(&name)).await.map_err(failed)?;
+            let mark = mark.filter(|mark| mark.source == self.source);
+            let is_continued = |progress: Progress| {
+                progress.database == number && primaries.iter().any(|primary| progress.position_at(primary).is_some())
+            };
+            let is_same = |import: &BucketImport| {
+                import.source == self.label() || Progress::of(&import.progress).is_some_and(is_continued)
+            };
+            if import.as_ref().map_or(mark.is_some(), is_same) {
+                found.push(Unfinished { number, name, import, mark });
             }
         }
-        Ok(are_complete)
+        Ok(found)
     }
 
-    /// Fails if the buckets have data that the source lacks, and that a new copy or a switch would remove.
+    /// Ends an earlier import without its source. Returns the buckets, of which there are none without a complete copy.
+    pub(super) async fn finish_alone(&self) -> Result<Vec<(u32, String)>, Failure> {
+        let found = self.find_unfinished(&[]).await?;
+        let progress = |bucket: &Unfinished| Progress::of(&bucket.import.as_ref()?.progress);
+        let is_complete =
+            |bucket: &Unfinished| progress(bucket).is_some() || bucket.mark.as_ref().is_some_and(|it| it.is_complete);
+        // The other databases had no keys when that copy was made.
+        let copied: BTreeSet<u32> = found.iter().filter_map(progress).flat_map(|progress| progress.databases).collect();
+        let mut needed = found.iter().filter(|bucket| bucket.mark.is_some() || copied.contains(&bucket.number));
+        if !found.iter().any(is_complete) || !needed.all(is_complete) {
+            return Ok(Vec::new());
+        }
+        for number in copied.iter().filter(|number| found.iter().all(|bucket| bucket.number != **number)) {
+            say(&format!("warning: the copy also had database {number}, whose bucket is gone or no longer importing"));
+        }
+        for Unfinished { name, import, mark, .. } in &found {
+            let bucket = self.client.bucket(name);
+            let failed = |error| cannot_import(self.context, name, &error);
+            if let Some(import) = import {
+                abort::end(&bucket, import.claim).await.map_err(failed)?;
+            }
+            if mark.is_some() {
+                bucket.delete(MARK).await.map_err(failed)?;
+            }
+        }
+        Ok(found.into_iter().map(|bucket| (bucket.number, bucket.name)).collect())
+    }
+
+    /// Claims the buckets that an earlier import of this source has left.
+    pub(super) async fn adopt(&mut self, source: &Topology) -> Result<(), Failure> {
+        let found = self.find_unfinished(&source.infos).await?;
+        // The first check leaves buckets in use writable. The second one sees all that was written until the claims.
+        self.check_unused(&found).await?;
+        for bucket in &found {
+            self.take(bucket).await?;
+        }
+        self.check_unused(&found).await
+    }
+
+    async fn check_unused(&self, found: &[Unfinished]) -> Result<(), Failure> {
+        for Unfinished { name, mark, .. } in found {
+            let Some(mark) = mark else { continue };
+            let newer = mark.newer_key(&self.client.bucket(name)).await;
+            if let Some(key) = newer.map_err(|error| cannot_import(self.context, name, &error))? {
+                let why = format!("`{}` was written after the last write of the import", printable(&key));
+                return Err(self.in_use(name, &why).or("the same command with --finish, to keep the bucket as it is"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn take(&mut self, Unfinished { number, name, import, mark }: &Unfinished) -> Result<(), Failure> {
+        let request = ReplicateRequest {
+            claim: RandomState::new().hash_one(name).max(1),
+            source: self.label(),
+            former_claim: import.as_ref().map_or(0, |import| import.claim),
+            adopts_keys: mark.is_some(),
+            ..ReplicateRequest::default()
+        };
+        let claimed = Target::claim(&self.client, name, request).await;
+        let mut target = claimed.map_err(|error| cannot_import(self.context, name, &error))?;
+        if let Some(mark) = mark {
+            target.progress.get_or_insert(Progress { incarnation: mark.incarnation, ..Progress::default() });
+        }
+        self.targets.insert(*number, target);
+        Ok(())
+    }
+
+    /// Claims the buckets of those databases that are taken, and have none yet. It first checks them all.
+    pub(super) async fn claim(&mut self, numbers: impl IntoIterator<Item = u32>) -> Result<(), Failure> {
+        let mut free = Vec::new();
+        for number in numbers.into_iter().filter(|number| !self.targets.contains_key(number)) {
+            let Some(name) = self.databases.bucket_of(number)? else { continue };
+            self.databases.create(self.context, &name).await?;
+            free.push(Unfinished { import: self.check_free(&name).await?, number, name, mark: None });
+        }
+        for bucket in &free {
+            self.take(bucket).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the import that a claim with an unknown outcome has begun.
+    async fn check_free(&self, name: &str) -> Result<Option<BucketImport>, Failure> {
+        let failed = |error| cannot_import(self.context, name, &error);
+        let described = self.client.describe_bucket(name).await.map_err(failed)?;
+        if described.default_ttl_ms.is_some() {
+            let what = format!("cannot follow into bucket `{name}`");
+            let why = "all its keys expire, so they would differ from those of Redis";
+            return Err(Failure::new(Exit::Refused, what, why, "a bucket without --ttl"));
+        }
+        if described.is_protected {
+            let next = self.context.suggest(&format!("protect --off {}", shell_word(name.as_bytes(), "BUCKET")));
+            let what = format!("cannot follow into bucket `{name}`");
+            return Err(Failure::new(Exit::Refused, what, "it is protected, and --follow would replace it", next));
+        }
+        if let Some(other) = described.importing.as_ref().filter(|it| it.source != self.label() || it.sequence > 0) {
+            let why = format!("another import is following {}", printable(other.source.as_bytes()));
+            let next = self.context.suggest(&format!("import --abort {}", shell_word(name.as_bytes(), "BUCKET")));
+            return Err(Failure::new(Exit::Refused, format!("bucket `{name}` is in use"), why, next));
+        }
+        let keys = self.client.bucket(name).scan(Scan::all().keys_only(true).limit(1)).await.map_err(failed)?;
+        match keys.collect().await.map_err(failed)?.first() {
+            Some(entry) => Err(self.in_use(name, &format!("it has keys, such as `{}`", printable(&entry.key)))),
+            None => Ok(described.importing),
+        }
+    }
+
+    fn in_use(&self, name: &str, why: &str) -> Failure {
+        let empty = self.context.suggest(&format!("delete {} --all", shell_word(name.as_bytes(), "BUCKET")));
+        let next = format!("{empty}, if nobody needs its keys");
+        Failure::new(Exit::Refused, format!("bucket `{name}` is in use, and --follow would replace it"), why, next)
+    }
+
+    /// Fails if the source may have lost keys that the buckets have, and that a new copy would remove.
     pub(super) async fn check_replaceable(&self, source: &Topology) -> Result<(), Failure> {
-        self.check_unused().await?;
-        if source.incarnation == self.incarnation {
+        // A replica also loses its keys without a restart of its own: when its primary has lost them.
+        let is_unbroken = |progress: &Progress| {
+            let has_own_data = |info: &Info| info.get("role") != "slave" || progress.position_at(info).is_some();
+            progress.incarnation == source.incarnation && source.infos.iter().all(has_own_data)
+        };
+        if self.targets.values().filter_map(|target| target.progress.as_ref()).all(is_unbroken) {
             return Ok(());
         }
-        let (mut copied, mut present) = (0, 0);
-        for (number, name) in &self.buckets {
-            copied += self
-                .bucket(name)
-                .count(Scan::all())
-                .await
-                .map_err(|error| self.failed(name, &error))?
-                .saturating_sub(1);
-            present += source.databases.as_ref().and_then(|databases| databases.get(number)).copied().unwrap_or(0);
+        let mut copied = 0;
+        for Target { bucket, .. } in self.targets.values() {
+            let failed = |error| cannot_import(self.context, bucket.name(), &error);
+            let mut keys = bucket.scan(Scan::all().keys_only(true)).await.map_err(failed)?;
+            while let Some(chunk) = keys.next_chunk().await.map_err(failed)? {
+                // A key whose time has ended keeps its last millisecond.
+                copied += chunk.entries.iter().filter(|it| it.ttl_ms != Some(1) && it.key != MARK).count() as u64;
+            }
         }
+        let present = self.keys_of(source);
         if present >= copied - copied / LOST_SHARE {
             return Ok(());
         }
@@ -110,99 +225,33 @@ impl<'a> Claims<'a> {
             why,
             "the same command with --finish, to switch with the copy",
         );
-        Err(failure.or("drey delete BUCKET --all, to begin again"))
+        Err(failure.or("drey import --abort BUCKET and drey delete BUCKET --all, to begin again"))
     }
 
-    /// Fails if a program has written to a bucket after the import.
-    async fn check_unused(&self) -> Result<(), Failure> {
-        for name in self.buckets.values() {
-            let mark = self.bucket(name).get(MARK).await.map_err(|error| self.failed(name, &error))?;
-            if let Some(mark) = mark.filter(|mark| mark.value.starts_with(FOLLOWING.as_bytes()))
-                && let Some(key) = self.key_after(name, mark.version).await?
+    /// Returns a note for each bucket that has keys although its database has none, as after a rehearsal.
+    pub(super) async fn leftovers(&self) -> Result<Vec<String>, Failure> {
+        let mut notes = Vec::new();
+        for (number, name) in self.databases.possible_targets()? {
+            if !self.targets.contains_key(&number)
+                && self.client.describe_bucket(&name).await.is_ok_and(|it| it.keys_estimate > 0)
             {
-                let why = format!("`{}` was written after the last write of the import", printable(&key));
-                return Err(self.in_use(name, &why).or("the same command with --finish, to keep the bucket as it is"));
+                notes.push(format!("database {number} is empty, but bucket `{name}` has keys from elsewhere"));
             }
         }
-        Ok(())
+        Ok(notes)
     }
 
-    /// Returns a key other than the mark that was written after this version.
-    async fn key_after(&self, name: &str, version: u64) -> Result<Option<Bytes>, Failure> {
-        let search = async {
-            let mut keys = self.bucket(name).scan(Scan::all().keys_only(true)).await?;
-            while let Some(chunk) = keys.next_chunk().await? {
-                if let Some(entry) =
-                    chunk.entries.into_iter().find(|entry| entry.version > version && entry.key != MARK)
-                {
-                    return Ok(Some(entry.key));
-                }
-            }
-            Ok(None)
-        };
-        search.await.map_err(|error| self.failed(name, &error))
+    /// Returns the number of keys in the databases that are taken.
+    pub(super) fn keys_of(&self, source: &Topology) -> u64 {
+        self.targets.keys().filter_map(|number| source.databases.as_ref()?.get(number)).sum()
     }
 
-    fn in_use(&self, name: &str, why: &str) -> Failure {
-        let empty = self.context.suggest(&format!("delete {} --all", shell_word(name.as_bytes(), "BUCKET")));
-        let next = format!("{empty}, if nobody needs its keys");
-        Failure::new(Exit::Refused, format!("bucket `{name}` is in use, and --follow would replace it"), why, next)
-    }
-
-    /// Returns the bucket of a database, if that is taken. The first call claims it.
-    pub(super) async fn claim(&mut self, number: u32) -> Result<Option<String>, Failure> {
-        if let Some(name) = self.buckets.get(&number) {
-            return Ok(Some(name.clone()));
-        }
-        let Some(name) = self.databases.bucket_of(number)? else { return Ok(None) };
-        self.databases.create(self.context, &name).await?;
-        if has_default_ttl(self.context, &name).await? {
-            let why = "all its keys expire, so they would differ from those of Redis";
-            return Err(Failure::new(
-                Exit::Refused,
-                format!("cannot follow into bucket `{name}`"),
-                why,
-                "a bucket without --ttl",
-            ));
-        }
-        let bucket = self.bucket(&name);
-        if let Some(mark) = bucket.get(MARK).await.map_err(|error| self.failed(&name, &error))? {
-            return Err(self.in_use(&name, &format!("another import is {}", printable(&mark.value))));
-        }
-        if let Some(key) = self.key_after(&name, 0).await? {
-            return Err(self.in_use(&name, &format!("it has keys, such as `{}`", printable(&key))));
-        }
-        bucket.put(MARK, self.mark()).await.map_err(|error| self.failed(&name, &error))?;
-        self.buckets.insert(number, name.clone());
-        Ok(Some(name))
-    }
-
-    /// Empties all buckets, for a new copy.
-    pub(super) async fn begin_copy(&mut self, source: &Topology) -> Result<(), Failure> {
-        (self.is_following, self.incarnation) = (false, source.incarnation);
-        for name in self.buckets.values() {
-            self.bucket(name).delete_all().await.map_err(|error| self.failed(name, &error))?;
-        }
-        self.put_marks().await
-    }
-
-    /// Says whether the import's own writes end with the mark from now on.
-    pub(super) async fn set_following(&mut self, is_following: bool) -> Result<(), Failure> {
-        self.is_following = is_following;
-        self.put_marks().await
-    }
-
-    async fn put_marks(&self) -> Result<(), Failure> {
-        for name in self.buckets.values() {
-            self.bucket(name).put(MARK, self.mark()).await.map_err(|error| self.failed(name, &error))?;
-        }
-        Ok(())
-    }
-
-    /// Removes the marks: the buckets belong to the programs now.
-    pub(super) async fn release(&self) -> Result<(), Failure> {
-        for name in self.buckets.values() {
-            self.bucket(name).delete(MARK).await.map_err(|error| self.failed(name, &error))?;
+    /// Ends the importing state: the buckets belong to the programs now.
+    pub(super) async fn release(&mut self) -> Result<(), Failure> {
+        for target in self.targets.values_mut() {
+            target.advance(target.request(Step::End), None).await.map_err(|error| {
+                cannot_import(self.context, target.bucket.name(), &error).or("the same command with --finish")
+            })?;
         }
         Ok(())
     }

@@ -1,13 +1,22 @@
 //! `drey import --follow`: copies a Redis as its [`replica`], and follows it until the switch.
 //!
-//! The [`spool`] holds what the primary sends, and [`replay`] repeats its commands in the buckets of the
-//! [`claims`]. Before the switch, [`mend`] compares all keys. After any interruption, the copy begins again.
+//! - [`claims`] puts the buckets into the importing state, in which each [`target`] stores its [`progress`]. Earlier
+//!   releases left [`marks`] instead;
+//! - [`sync`] continues there, or makes a new copy;
+//! - the [`spool`] holds what a primary sends, and [`replay`] repeats its commands, except for the [`barriers`];
+//! - the [`verifier`] compares all keys once, and then the [`suspects`] that have changed.
 
-pub(in crate::buckets::import) mod claims;
-mod mend;
+mod barriers;
+mod claims;
+pub(in crate::buckets::import) mod marks;
+mod progress;
 mod replay;
 mod replica;
 mod spool;
+mod suspects;
+mod sync;
+mod target;
+mod verifier;
 
 use std::time::Duration;
 
@@ -16,40 +25,42 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use tokio::time::{Instant, sleep};
 
 use super::databases::Databases;
-use super::scan::Scanner;
 use super::topology::Topology;
 use super::{RedisUrl, advice, functions};
 use crate::buckets::import::quiet::{Quiet, StillWritten};
-use crate::buckets::import::{ImportArgs, Losses, check, copy, say};
+use crate::buckets::import::{ImportArgs, Losses, say};
 use crate::child::Signals;
 use crate::output::printable;
 use crate::{Context, Exit, Failure};
 use claims::Claims;
 use replay::Replay;
-use replica::Replica;
+use verifier::Verifier;
 
-/// How long to wait when no command has arrived, and how often to ask for the primaries' offsets.
+/// How long to wait when no command has arrived, and after a failure.
 const IDLE_PAUSE: Duration = Duration::from_millis(5);
-const CHECK_EVERY: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+/// How often to ask for the primaries.
+const TOPOLOGY_EVERY: Duration = Duration::from_secs(2);
 /// The shortest time without writes before a switch. The comparison runs meanwhile.
 const QUIET_MIN: Duration = Duration::from_secs(2);
-/// How many attempts in a row may fail, a second apart.
-const FAILURES_MAX: u32 = 60;
+/// How many attempts in a row may fail, and how many once the switch is requested.
+const FAILURES_MAX: u32 = 240;
+const FAILURES_AT_SWITCH_MAX: u32 = 20;
+/// How many copies in a row may fail. Each costs the source a fork.
+const COPIES_MAX: u32 = 8;
+/// How long the comparison may try to catch up with the writes, before the switch is offered anyway.
+const CHASE_MAX: Duration = Duration::from_secs(60);
 
 struct Follow<'a> {
-    context: &'a Context,
     args: &'a ImportArgs,
-    url: &'a RedisUrl,
-    claims: Claims<'a>,
-    replay: Replay,
-    /// Empty if replication is forbidden.
-    replicas: Vec<Replica>,
-    quiet: Quiet,
+    url: RedisUrl,
+    replay: Replay<'a>,
+    verifier: Verifier,
     /// Until the import has caught up, a signal just ends the process.
     signals: Option<Signals>,
     failures: u32,
-    has_begun: bool,
-    is_switching: bool,
+    /// Whether the switch has failed for a reason that another attempt does not mend.
+    is_refused: bool,
 }
 
 #[derive(Default, Serialize)]
@@ -68,33 +79,28 @@ pub(in crate::buckets::import) async fn import(
     args: &ImportArgs,
     url: &RedisUrl,
 ) -> Result<(), Failure> {
-    let mut follow = Follow {
-        context,
-        args,
-        url,
-        claims: Claims::new(context, Databases::new(&args.source, url.database), url.name()),
-        replay: Replay::new(context.redis_connection()),
-        replicas: Vec::new(),
-        quiet: Quiet::new(QUIET_MIN),
-        signals: None,
-        failures: 0,
-        has_begun: false,
-        is_switching: false,
+    let claims = Claims::new(context, Databases::new(&args.source, url.database), url.name());
+    let (mut switched, targets) = if args.finish {
+        (Switched::default(), claims.finish_alone().await?)
+    } else {
+        let replay = Replay::new(claims);
+        let mut follow = Follow {
+            args,
+            url: url.clone(),
+            replay,
+            verifier: Verifier::default(),
+            signals: None,
+            failures: 0,
+            is_refused: false,
+        };
+        let switched = follow.run().await?;
+        follow.replay.claims.release().await?;
+        (switched, follow.replay.claims.names())
     };
-    let are_complete = follow.claims.adopt().await?;
-    let mut switched = match args.finish {
-        false => follow.run().await?,
-        true if are_complete && !follow.claims.targets().is_empty() => Switched::default(),
-        true => {
-            return Err(Failure::usage(
-                "cannot finish the import",
-                "no complete copy of this source waits",
-                "the same command with --follow instead",
-            ));
-        }
-    };
-    follow.claims.release().await?;
-    let targets = follow.claims.targets();
+    if targets.is_empty() {
+        let why = "no complete copy of this source waits";
+        return Err(Failure::usage("cannot finish the import", why, "the same command with --follow instead"));
+    }
     switched.settings = advice::settings(context, &targets).await;
     switched.buckets = targets.into_iter().map(|(_, bucket)| bucket).collect();
     print(context, &switched)
@@ -134,71 +140,74 @@ impl From<StillWritten> for Failure {
 
 impl Follow<'_> {
     async fn run(&mut self) -> Result<Switched, Failure> {
+        tempfile::tempfile().map_err(|error| Failure::local("cannot use a temporary file in TMPDIR", &error))?;
+        let source = self.find_source()?;
+        let claims = &mut self.replay.claims;
+        claims.adopt(&source).await?;
+        if claims.targets.is_empty() {
+            let databases = claims.databases.targets(source.numbers())?;
+            claims.claim(databases.into_iter().map(|(number, _)| number)).await?;
+        }
+        if source.infos.iter().any(|info| !info.get("min_slaves_good_slaves").is_empty()) {
+            say("warning: Redis counts the import for min-replicas-to-write: follow a replica to avoid that");
+        }
+        self.url.servers.iter_mut().for_each(|server| server.is_followed = true);
+        let mut said = String::new();
         loop {
             let failure = match self.attempt().await {
                 Ok(switched) => return Ok(switched),
                 Err(failure) => failure,
             };
-            self.replicas.clear();
-            self.failures += 1;
-            let is_ending = self.is_switching || self.signal().is_some();
-            if failure.exit != Exit::Unavailable || !self.has_begun || is_ending || self.failures > FAILURES_MAX {
+            if failure.exit != Exit::Unavailable || !self.may_retry() {
                 return Err(failure);
             }
-            say(&format!("interrupted: {}", printable(failure.reason().as_bytes())));
-            sleep(CHECK_EVERY).await;
-        }
-    }
-
-    async fn attempt(&mut self) -> Result<Switched, Failure> {
-        let topology = Topology::find(self.url)?;
-        if topology.databases.is_none() {
-            return Err(topology.primaries[0].refusal("NOPERM to follow it, the user must be allowed INFO"));
-        }
-        for (number, _) in self.claims.databases.targets(topology.numbers())? {
-            self.claims.claim(number).await?;
-        }
-        self.claims.check_replaceable(&topology).await?;
-        self.attach(&topology)?;
-        self.has_begun = true;
-        self.claims.begin_copy(&topology).await?;
-        let losses = self.copy(&topology).await?;
-        self.check(&losses)?;
-        self.claims.set_following(true).await?;
-        self.follow().await?;
-        self.is_switching = true;
-        self.switch(&topology).await
-    }
-
-    fn attach(&mut self, topology: &Topology) -> Result<(), Failure> {
-        let links: Vec<_> = topology.primaries.iter().map(replica::request).collect::<Result<_, _>>()?;
-        let replicas: Vec<_> = links.into_iter().map(Replica::accept).collect::<Result<_, _>>()?;
-        self.replicas = replicas.into_iter().collect::<Result<_, _>>().unwrap_or_else(|why: String| {
-            say(&format!("Redis forbids replication, which needs +psync +replconf: {}", printable(why.as_bytes())));
-            say("so drey scans it, and copies the keys that change from now on only at the switch, which takes longer");
-            Vec::new()
-        });
-        Ok(())
-    }
-
-    async fn copy(&mut self, topology: &Topology) -> Result<Losses, Failure> {
-        let mut losses = Losses::default();
-        for replica in &mut self.replicas {
-            let mut rows = replica.copy()?;
-            while let Some(number) = rows.next_database()? {
-                match self.claims.claim(number).await? {
-                    Some(bucket) => losses.extend(copy(self.context, &bucket, &mut rows, 0).await?.left_out),
-                    None => check("", &mut rows).map(drop)?,
-                }
+            if self.failures == 0 || said != failure.reason() {
+                said = failure.reason();
+                say(&format!("interrupted: {}", printable(said.as_bytes())));
+            } else {
+                sleep(RETRY_PAUSE).await;
             }
-            replica.end_copy()?;
+            // The spool may still have commands of a source that is gone.
+            while self.replay.step().await.unwrap_or(false) {}
+            self.failures += 1;
+            if !self.may_retry() {
+                return Err(failure);
+            }
         }
-        for (number, bucket) in self.claims.targets().into_iter().filter(|_| self.replicas.is_empty()) {
-            losses.extend(
-                copy(self.context, &bucket, &mut Scanner::new(&topology.primaries, number)?, 0).await?.left_out,
-            );
+    }
+
+    fn may_retry(&self) -> bool {
+        let is_switching = self.signal().is_some() || self.replay.suspects.is_cutover;
+        self.failures <= if is_switching { FAILURES_AT_SWITCH_MAX } else { FAILURES_MAX }
+            && self.replay.copies < COPIES_MAX
+            && !self.is_refused
+            && !self.replay.quiet.is_broken()
+            && !self.replay.claims.targets.values().any(|target| target.is_lost)
+    }
+
+    fn find_source(&self) -> Result<Topology, Failure> {
+        let source = Topology::find(&self.url)?;
+        match source.databases {
+            Some(_) => Ok(source),
+            None => Err(source.primaries[0].refusal("NOPERM to follow it, the user must be allowed INFO")),
         }
-        Ok(losses)
+    }
+
+    /// The links of the last attempt stay, if they are still up.
+    async fn attempt(&mut self) -> Result<Switched, Failure> {
+        let source = self.find_source()?;
+        let is_linked = source.incarnation == self.replay.incarnation && !self.replay.replicas.is_empty();
+        if !is_linked || self.replay.catch_up().await.is_err() {
+            if let Some(losses) = self.replay.synchronize(&source).await? {
+                self.verifier = Verifier::default();
+                self.check(&losses)?;
+            }
+            self.replay.quiet = Quiet::new(QUIET_MIN);
+            self.replay.quiet.see_put(self.replay.writes, Instant::now());
+        }
+        self.replay.catch_up().await?;
+        self.follow(&source).await?;
+        self.switch(&source).await
     }
 
     fn check(&self, losses: &Losses) -> Result<(), Failure> {
@@ -210,96 +219,111 @@ impl Follow<'_> {
     }
 
     /// Returns when the switch is requested.
-    async fn follow(&mut self) -> Result<(), Failure> {
-        self.quiet = Quiet::new(QUIET_MIN);
-        self.quiet.see_put(self.replay.writes, Instant::now());
-        self.catch_up().await?;
-        self.failures = 0;
-        if self.args.once {
-            return Ok(());
+    async fn follow(&mut self, source: &Topology) -> Result<(), Failure> {
+        let mut asked_at = Instant::now();
+        let mut chase_began = None;
+        let mut is_offered = false;
+        let is_replica = !self.replay.replicas.is_empty();
+        while self.signal().is_none() && !self.replay.suspects.is_cutover {
+            let is_behind = self.replay.step().await?;
+            let is_busy = is_behind || (is_replica && self.verifier.step(&mut self.replay, source).await?);
+            // The client's connections run in this thread, too.
+            if is_busy {
+                tokio::task::yield_now().await
+            } else {
+                sleep(IDLE_PAUSE).await
+            }
+            if asked_at.elapsed() > TOPOLOGY_EVERY {
+                asked_at = Instant::now();
+                self.failures = if is_offered { 0 } else { self.failures };
+                self.find_source()
+                    .map_or(Ok(()), |latest| if is_replica { source.check_same(&latest) } else { Ok(()) })?;
+            }
+            is_offered &= !std::mem::take(&mut self.replay.has_flushed);
+            let has_scanned = self.verifier.has_scanned(&self.replay);
+            if has_scanned || self.verifier.scans > 1 {
+                chase_began.get_or_insert_with(Instant::now);
+            }
+            let keeps_up = !is_replica || (has_scanned && self.verifier.backlog(&self.replay) < QUIET_MIN / 2);
+            if !is_offered && !is_behind && (keeps_up || chase_began.is_some_and(|began| began.elapsed() > CHASE_MAX)) {
+                if self.args.once {
+                    return Ok(());
+                }
+                self.offer_switch(keeps_up)?;
+                self.replay.copies = 0;
+                is_offered = true;
+            }
         }
+        self.is_refused = !matches!(self.signal(), None | Some(SIGINT | SIGTERM));
+        if self.is_refused { Err(not_switched("it was interrupted")) } else { Ok(()) }
+    }
+
+    fn offer_switch(&mut self, keeps_up: bool) -> Result<(), Failure> {
         if self.signals.is_none() {
             self.signals = Some(Signals::listen().map_err(|error| Failure::local("cannot handle signals", &error))?);
         }
-        say("caught up: to switch, stop all that writes to Redis, and then press Ctrl-C");
-        loop {
-            match self.signal() {
-                None => self.step().await?,
-                Some(SIGINT | SIGTERM) => return Ok(()),
-                Some(_) => return Err(not_switched("it was interrupted")),
-            }
+        if !keeps_up {
+            say("warning: keys change faster than they are compared, so the switch may have to compare them all");
         }
+        say("caught up: to switch, stop all that writes to Redis, and then press Ctrl-C");
+        Ok(())
     }
 
     fn signal(&self) -> Option<i32> {
         self.signals.as_ref()?.last()
     }
 
-    /// Repeats a batch of each primary, or waits a little.
-    async fn step(&mut self) -> Result<(), Failure> {
-        let mut is_busy = false;
-        for replica in &mut self.replicas {
-            is_busy |= self.replay.step(replica, &mut self.claims).await?;
+    async fn switch(&mut self, source: &Topology) -> Result<Switched, Failure> {
+        let Follow { replay, verifier, .. } = self;
+        if !std::mem::replace(&mut replay.suspects.is_cutover, true) {
+            self.failures = self.failures.min(1);
         }
-        self.quiet.see_put(self.replay.writes, Instant::now());
-        // The client's connections run in this thread, too.
-        if is_busy {
-            tokio::task::yield_now().await
-        } else {
-            sleep(IDLE_PAUSE).await
-        }
-        Ok(())
-    }
-
-    /// Repeats all that the primaries have accepted so far. Returns whether each has said how much that is.
-    async fn catch_up(&mut self) -> Result<bool, Failure> {
-        let goals: Vec<_> = self.replicas.iter_mut().map(Replica::latest_offset).collect::<Result<_, _>>()?;
-        self.step().await?;
-        while self.replicas.iter().zip(&goals).any(|(replica, goal)| Some(replica.offset()) < *goal) {
-            self.step().await?;
-        }
-        Ok(!goals.is_empty() && goals.iter().all(Option::is_some))
-    }
-
-    /// Returns whether the source has been quiet for long enough. Fails after a write that follows the first call.
-    async fn is_quiet(&mut self) -> Result<bool, Failure> {
-        self.catch_up().await?;
-        Ok(self.quiet.allows_switch(self.replay.writes, Instant::now())?)
-    }
-
-    async fn switch(&mut self, followed: &Topology) -> Result<Switched, Failure> {
-        let topology = Topology::find(self.url)?;
-        let sees_writes = self.catch_up().await? && topology.incarnation == followed.incarnation;
-        self.is_quiet().await?;
-        self.claims.check_replaceable(&topology).await?;
-        for number in topology.numbers() {
-            self.claims.claim(number).await?;
-        }
-        self.claims.set_following(false).await?;
-        let mended = mend::compare(self.context, &topology, &self.claims, true).await;
-        self.claims.set_following(true).await?;
-        let mut findings = mended?;
-        let copied_again = findings.differences;
+        let latest = source.refreshed()?;
+        let mut unknown_lag = latest.wait_for_own_primary()?;
+        let sees_writes = replay.catch_up().await?;
+        replay.quiet.allows_switch(replay.writes, Instant::now())?;
+        let claimed = replay.claims.targets.len();
+        replay.claims.claim(latest.numbers()).await?;
+        replay.suspects.are_listed &= sees_writes && replay.claims.targets.len() == claimed;
+        verifier.doubt_findings(replay);
+        verifier.finish(replay, source).await?;
         if !sees_writes {
+            let changed = verifier.changed;
             sleep(QUIET_MIN).await;
+            replay.suspects.are_listed = false;
+            verifier.finish(replay, source).await?;
+            self.is_refused = verifier.changed > changed;
+            if self.is_refused {
+                return Err(StillWritten.into());
+            }
         }
-        if !sees_writes || copied_again > 0 {
-            self.is_quiet().await?;
-            findings = mend::compare(self.context, &topology, &self.claims, false).await?;
-        }
-        let (targets, mut left_out) = (self.claims.targets(), findings.losses);
-        let libraries = functions::read(&mut topology.primaries[0].connect()?, &mut left_out)?;
-        functions::load(self.context, &targets, &libraries, &mut left_out)?;
-        while !self.is_quiet().await? {}
-        if let Some(first) = findings.first {
-            let why = format!(
-                "keys that still differ, as when a program writes to Redis or to drey: {}",
-                findings.differences
-            );
-            return Err(not_switched(&why).and_because(&format!("the first is {first}")));
-        }
+        let mut notes = replay.claims.leftovers().await?;
+        let mut left_out = Losses::default();
+        let libraries = functions::read(&mut source.primaries[0].connect()?, &mut left_out)?;
+        functions::load(replay.claims.context, &replay.claims.names(), &libraries, &mut left_out)?;
+        let latest = loop {
+            let is_quiet = replay.quiet.allows_switch(replay.writes, Instant::now())?;
+            let latest = is_quiet.then(|| Topology::find(&self.url)).transpose()?;
+            if let Some(latest) = &latest {
+                source.check_same(latest)?;
+                // A primary that was out of reach would only cost another timeout.
+                if unknown_lag.is_none() {
+                    unknown_lag = latest.wait_for_own_primary()?;
+                }
+            }
+            replay.catch_up().await?;
+            verifier.finish(replay, source).await?;
+            match latest {
+                Some(latest) if replay.quiet.allows_switch(replay.writes, Instant::now())? => break latest,
+                _ => sleep(10 * IDLE_PAUSE).await,
+            }
+        };
+        verifier.check_equal().inspect_err(|_| self.is_refused = true)?;
+        let equal_keys = Some(replay.claims.keys_of(&latest).saturating_sub(verifier.losses.count()));
+        left_out.extend(std::mem::take(&mut verifier.losses));
+        notes.extend(unknown_lag);
+        notes.extend(advice::other_databases(&latest, &replay.claims.databases));
         self.check(&left_out)?;
-        let notes = advice::other_databases(&topology, &self.claims.databases);
-        Ok(Switched { equal_keys: Some(findings.keys), copied_again, left_out, notes, ..Switched::default() })
+        Ok(Switched { equal_keys, copied_again: self.verifier.copied_again, left_out, notes, ..Switched::default() })
     }
 }

@@ -82,7 +82,7 @@ impl Read for SpoolReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut state = self.spool.wait_until(State::is_readable);
         let Some((file, size)) = state.files.front().filter(|(_, size)| state.read_bytes < *size) else {
-            return Err(io::Error::other(state.end.clone().unwrap_or_default()));
+            return Err(io::Error::new(io::ErrorKind::ConnectionAborted, state.end.clone().unwrap_or_default()));
         };
         let count = buffer.len().min((size - state.read_bytes) as usize);
         file.read_exact_at(&mut buffer[..count], state.read_bytes)?;

@@ -15,7 +15,7 @@ const LARGE_BYTES_MIN: usize = 4 << 10;
 
 /// The sizes of the large replies so far.
 #[derive(Default)]
-pub(super) struct ReplySizes {
+pub(in crate::machine) struct ReplySizes {
     /// Those of this entry, whether this replica returns them or not.
     of_entry: usize,
     /// The buckets that have had one in this entry.
@@ -25,13 +25,13 @@ pub(super) struct ReplySizes {
 }
 
 impl ReplySizes {
-    pub(super) fn begin_entry(&mut self) {
+    pub(in crate::machine) fn begin_entry(&mut self) {
         self.of_entry = 0;
         self.buckets.clear();
     }
 
     /// Counts the reply to a command.
-    pub(super) fn add(&mut self, bucket: &BucketName, answer: &Result<Reply, Error>) {
+    pub(in crate::machine) fn add(&mut self, bucket: &BucketName, answer: &Result<Reply, Error>) {
         if let Some(bytes) = large_bytes(answer) {
             self.of_entry += bytes;
             self.buckets.insert(bucket.clone());
@@ -39,13 +39,13 @@ impl ReplySizes {
     }
 
     /// Returns whether the entry has no room for further writes of this bucket.
-    pub(super) fn are_full_for(&self, bucket: &BucketName) -> bool {
+    pub(in crate::machine) fn are_full_for(&self, bucket: &BucketName) -> bool {
         self.of_entry > ENTRY_REPLY_BYTES_MAX && self.buckets.contains(bucket)
     }
 
     /// Returns what a requester gets. Entries of older formats, and many entries together, can
     /// exceed all memory. A requester with a write id then gets its reply by repeating the write.
-    pub(super) fn returned(&mut self, answer: Result<Reply, Error>) -> Result<Reply, Error> {
+    pub(in crate::machine) fn returned(&mut self, answer: Result<Reply, Error>) -> Result<Reply, Error> {
         match large_bytes(&answer) {
             Some(_) if self.returned > APPLIED_REPLY_BYTES_MAX => Err(Error::OutcomeUnknown),
             bytes => {
@@ -55,7 +55,7 @@ impl ReplySizes {
         }
     }
 
-    pub(super) fn returned_bytes(&self) -> usize {
+    pub(in crate::machine) fn returned_bytes(&self) -> usize {
         self.returned
     }
 }

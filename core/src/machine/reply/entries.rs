@@ -39,14 +39,14 @@ impl Reply {
     }
 }
 
-pub(super) fn put_entry(entry: Option<&Entry>, out: &mut Vec<u8>) {
+pub(in crate::machine) fn put_entry(entry: Option<&Entry>, out: &mut Vec<u8>) {
     let Some(entry) = entry else { return out.put_u8(ABSENT) };
     out.put_u8(if is_lookalike(entry) { LOOKALIKE } else { PRESENT });
     put_fields(&entry.key, &entry.value, entry.version, entry.ttl_ms, out);
 }
 
 /// Appends an entry whose place tells what it holds.
-pub(super) fn put_plain_entry(entry: Option<&PlainEntry>, out: &mut Vec<u8>) {
+pub(in crate::machine) fn put_plain_entry(entry: Option<&PlainEntry>, out: &mut Vec<u8>) {
     let Some(entry) = entry else { return out.put_u8(ABSENT) };
     out.put_u8(PRESENT);
     put_fields(&entry.key, &entry.value, entry.version, entry.ttl_ms, out);
@@ -61,7 +61,7 @@ fn put_fields(key: &[u8], value: &[u8], version: Version, ttl_ms: Option<u64>, o
     put_optional(ttl_ms, out);
 }
 
-pub(super) fn take_entry(input: &mut Cursor) -> Result<Option<Entry>, DecodeError> {
+pub(in crate::machine) fn take_entry(input: &mut Cursor) -> Result<Option<Entry>, DecodeError> {
     let is_value = match input.u8()? {
         ABSENT => return Ok(None),
         PRESENT => false,

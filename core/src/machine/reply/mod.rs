@@ -12,10 +12,13 @@
 //! 255  an error: code u8 | text length u16 | text
 //! any other kind: the reply to a write, see `machine::writes`
 //! ```
-//! `machine::reply_entries` describes an entry, and `machine::fields` a bucket and an optional number.
+//! `machine::reply::entries` describes an entry, and `machine::fields` a bucket and an optional number.
 //!
 //! Kind 8 also has the later replies, in an entry of version 0: that of a task under the key `-`, and
 //! the others under the empty key, as `codec` describes.
+
+pub(super) mod entries;
+pub(super) mod sizes;
 
 use bytes::{BufMut, Bytes};
 
@@ -23,7 +26,7 @@ use crate::codec::{Cursor, DecodeError, Tagged, tagged};
 use crate::error::Error;
 use crate::limits::{BUCKETS_PER_GROUP_MAX, ERROR_TEXT_BYTES_MAX, GET_MANY_KEYS_MAX, SCAN_PAGE_ENTRIES_MAX};
 use crate::machine::fields::{put_bucket_info, put_optional, take_bucket_info, take_count, take_optional};
-use crate::machine::reply_entries::{put_entry, put_plain_entry, take_entry};
+use crate::machine::reply::entries::{put_entry, put_plain_entry, take_entry};
 use crate::machine::writes::{decode_reply, encode_reply};
 use crate::operation::Entry as PlainEntry;
 use crate::operation::typed::{Page, ReadOp, Reply};
