@@ -4,6 +4,7 @@ import json
 import random
 import subprocess
 import time
+import zipfile
 
 from etcd_calls import Calls
 from etcd_import import EVERYTHING, check_equal, events_of, leases_of, put_leased, records_of, revision_of
@@ -109,8 +110,10 @@ def keys(cleanup, directory):
     done = drey.run("compare", url, "--output", "text")
     check(done.returncode == 3 and "`row/10000` is only in drey" in done.stdout, "drey compare names differences")
     again = Drey(cleanup, directory)
-    again.must("import", saved)
-    check_same(copy, Calls(again.address), "drey reads its own snapshot")
+    with zipfile.ZipFile(directory / "k3s.zip", "w", zipfile.ZIP_DEFLATED) as archive:
+        archive.write(saved, "on-demand-server-1700000000")
+    again.must("import", archive.filename)
+    check_same(copy, Calls(again.address), "drey reads its own snapshot, zipped as by k3s")
     bumped = restore(cleanup, directory, saved, "bumped", "--bump-revision", 1_000, "--mark-compacted")
     again.must("import", "bumped", save(bumped.address, directory / "bumped.db"))
     check(again.run("compare", "bumped", f"etcd://{bumped.address}").returncode == 0, "and one with a raised revision")

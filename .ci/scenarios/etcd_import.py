@@ -234,6 +234,16 @@ class Scene:
         check_equal(records_of(self.etcd, oldest), records_of(copy, oldest), "it has the past from before the import")
         check_expiry(copy, b"brief", revision, "imported keys expire with their lease")
 
+    def refuse_held_lock(self):
+        lease = put_leased(self.etcd, b"lock", 5)
+        running = Import(self, "locked-import", "locked")
+        running.catch_up()
+        running.process.terminate()
+        until("the import ends", lambda: self.etcd("LeaseKeepAlive", ID=lease) and running.process.poll() is not None)
+        check(running.process.returncode == 4 and "renews" in running.log.read_text(), "a renewed lease is a program")
+        subprocess.run([*self.command, "import", "--abort", "locked"], stdout=subprocess.DEVNULL, check=True)
+        check(not error_of(Calls(self.drey.address, "locked"), "Put", key=b"new"), "--abort ends the import")
+
     def restore(self):
         archive, restored = self.directory / "backup.drey", Calls(self.drey.address, "restored")
         put_leased(self.drey, b"brief", 2 * SHORT_TTL_S)
@@ -262,6 +272,7 @@ def script(cleanup, directory):
         running = scene.follow()
     scene.switch(running, compacted)
     scene.import_once()
+    scene.refuse_held_lock()
     scene.restore()
 
 

@@ -5,6 +5,7 @@ The arguments are the programs of these servers.
 
 import gzip
 import random
+import subprocess
 import sys
 
 from harness import check, run_scenario
@@ -102,6 +103,23 @@ def move(cleanup, directory, program):
     )
     if has_functions:
         check(drey.ask("FCALL", "answer", 0) == back.ask("FCALL", "answer", 0) == b"42", "functions move both ways")
+
+    if has_functions:
+        client = program.replace("-server", "-cli")
+        subprocess.run([client, "-u", f"redis://{drey.address}", "--rdb", exported], check=True, capture_output=True)
+        dumped = start_from(exported)
+        check(content(dumped) == expected and dumped.ask("FCALL", "answer", 0) == b"42", "its client's --rdb works")
+    if "valkey" in program:
+        drey.ask("FUNCTION", "FLUSH")
+        # Valkey does not load the form that Redis 6 has for values of these sizes.
+        entries = drey.ask("XRANGE", "stream", "-", "+")
+        drey.ask("XDEL", "stream", *(entry for entry, words in entries if {16_378, 2_097_146} & {*map(len, words)}))
+        drey.ask("XGROUP", "CREATE", "stream", "last", "$")
+        drey.must("export", "default", exported, "--format", "rdb-redis6")
+        drey.must("import", exported)
+        questions = [("XINFO", "GROUPS", key) for key in ("stream", "empty stream")]
+        groups = [store.ask_all(questions) for store in (drey, start_from(exported))]
+        check(groups[0] == groups[1], "the groups of a file without counters are those that Valkey loads")
 
     del expected[b"bits"]
     for giver, taker in ((source, drey), (drey, back)):

@@ -250,11 +250,12 @@ def lost_sources(cleanup, directory):
         check(drey.ask("DBSIZE") == b"50", "--finish keeps the copy")
 
     source, drey, following = follow()
-    source.ask("SAVE")
+    until("the source has saved", lambda: source.ask("SAVE") == b"OK")
     source.kill()
-    drey.ask("SET", "of a program", 1)
+    check(drey.ask("SET", "of a program", 1).startswith(b"READONLY"), "no program can use the bucket meanwhile")
     source.start()
-    check(following.process.wait(60) == 5 and drey.ask("DBSIZE") == b"52", "a bucket that a program has used is kept")
+    following.catch_up(times=2)
+    check(following.switch() == 0 and drey.ask("DBSIZE") == b"50", "a source that returns with its keys is followed")
 
 
 def failures(cleanup, directory):

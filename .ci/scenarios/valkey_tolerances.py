@@ -13,7 +13,6 @@ Event = tuple[bytes, bytes]
 
 UNDEFINED = ("?", b"")
 WHOLE = [b"COUNT", b"10000"]
-NO_ID = ("$", b"0-0")
 UNDEFINED_FIELDS = {b"radix-tree-keys", b"radix-tree-nodes"}
 TIME_FIELDS = {b"idle", b"inactive", b"seen-time", b"active-time"}
 # drey derives the events of plain values from their changes, and not from the commands.
@@ -75,15 +74,11 @@ def deliveries(reply: Reply) -> Reply:
     return reply[0], [(kind, [*row[:-2], any_time(row[-2]), row[-1]]) for kind, row in reply[1]]
 
 
-def stream_id(reply: Reply) -> list[int]:
-    return [int(part) for part in reply[1].split(b"-")]
-
-
-def description(reply: Reply, is_ordered: bool, first_id: Reply = NO_ID) -> Reply:
+def description(reply: Reply, is_ordered: bool) -> Reply:
     """Removes the times and the sizes of the radix tree from a reply to XINFO."""
     kind, items = reply
     if kind == "*" and all(item[0] in "*%" for item in items):
-        return kind, [description(item, is_ordered, first_id) for item in items]
+        return kind, [description(item, is_ordered) for item in items]
     pairs = items if kind == "%" else zip(items[::2], items[1::2], strict=True)
     fields = {name[1]: value for name, value in pairs}
     for name, value in fields.items():
@@ -92,10 +87,7 @@ def description(reply: Reply, is_ordered: bool, first_id: Reply = NO_ID) -> Repl
         elif value[0] == "*" and name == b"pending":
             fields[name] = deliveries(value)
         elif value[0] == "*" and name in (b"groups", b"consumers"):
-            fields[name] = description(value, is_ordered, fields.get(b"recorded-first-entry-id", NO_ID))
-    # Valkey's lag includes trimmed entries. So it counts only if the reply shows that the group has missed none.
-    if first_id == NO_ID or stream_id(fields.get(b"last-delivered-id", NO_ID)) < stream_id(first_id):
-        fields.pop(b"lag", None)
+            fields[name] = description(value, is_ordered)
     return kind, list(fields.items()) if is_ordered else sorted(fields.items())
 
 
