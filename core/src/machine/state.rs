@@ -81,7 +81,7 @@ pub struct Machine {
     pub(super) pieces: StagedPieces,
     /// Whether the store has a record of [`links`](super::rounds::links).
     pub(super) has_rounds: bool,
-    /// The [work](super::pending::WORK_PER_KEY) of the long writes since the last report. It changes no result.
+    /// The work of the long writes since the last report. It changes no result.
     pub(crate) long_work: usize,
 }
 
