@@ -35,7 +35,7 @@ pub(super) fn copy(from: &Path, to: &Path) {
 
 /// Returns all files below a directory, with their relative paths, as they were at one moment. An
 /// open store replaces files in the background, so they are read until two passes agree.
-fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+pub(super) fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut earlier = None;
     for _ in 0..1_000 {
         match read_files(directory) {

@@ -176,7 +176,7 @@ fn tables(store: &Path) -> BTreeSet<PathBuf> {
     fs::read_dir(store.join("keyspaces/1/tables")).unwrap().map(|table| table.unwrap().path()).collect()
 }
 
-fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
+pub(super) fn wait_until(what: &str, mut holds: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !holds() {
         assert!(Instant::now() < deadline, "waited for a minute until {what}");

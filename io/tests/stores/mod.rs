@@ -7,7 +7,9 @@ mod crashes;
 mod files;
 mod journals;
 mod lsm;
+mod power_cuts;
 mod suite;
+mod traced_disk;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
