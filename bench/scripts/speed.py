@@ -34,7 +34,7 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import Any
+from typing import Any, TypeVar
 
 import hot_key
 import processes
@@ -60,6 +60,7 @@ QUIET_CORES = 0.05
 
 Summary = dict[str, Any]
 Measure = Callable[[], float]
+Result = TypeVar("Result")
 
 
 @dataclass
@@ -125,16 +126,12 @@ class Benchmark:
 
     def compare(self, row: str, first: Measure, second: Measure) -> None:
         """Prints a row: the medians of two alternating measurements, and the ratio of the second."""
-        if not self.is_selected(row):
-            return
-        pairs = []
-        for number in range(self.options.rounds):
-            results = [measure() for measure in ((first, second) if number % 2 == 0 else (second, first))]
-            pairs.append(results if number % 2 == 0 else results[::-1])
-        one, other = (statistics.median(column) for column in zip(*pairs, strict=True))
-        ratios = [of_second / of_first for of_first, of_second in pairs]
-        spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
-        print(f"| {row} | {one:,.0f} | {other:,.0f} | {statistics.median(ratios):.2f} ({spread}) |", flush=True)
+        if self.is_selected(row):
+            print_row(row, self.alternate(first, second))
+
+    def alternate(self, first: Callable[[], Result], second: Callable[[], Result]) -> list[tuple[Result, Result]]:
+        """Returns the two results of each round. The measurements take turns to begin a round."""
+        return [(second(), first())[::-1] if turn % 2 else (first(), second()) for turn in range(self.options.rounds)]
 
     @contextlib.contextmanager
     def clusters(self, drey_target: str = "drey") -> Iterator[tuple[System, System]]:
@@ -285,6 +282,13 @@ def table(subject: str, first: str, second: str) -> None:
     print(f"\n| {subject} | {first} | {second} | ratio (range) |\n| --- | ---: | ---: | ---: |", flush=True)
 
 
+def print_row(row: str, pairs: list[tuple[float, float]]) -> None:
+    one, other = (statistics.median(column) for column in zip(*pairs, strict=True))
+    ratios = [of_second / of_first for of_first, of_second in pairs]
+    spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
+    print(f"| {row} | {one:,.0f} | {other:,.0f} | {statistics.median(ratios):.2f} ({spread}) |", flush=True)
+
+
 def note(figures: list[float], text: str) -> None:
     """Prints the median of the figures, and forgets them."""
     if figures:
@@ -350,12 +354,14 @@ def wait_until_quiet(node: Node) -> None:
             return
 
 
-def main(benchmark: type[Benchmark], description: str | None, sections: list[str], usual: int = 4) -> None:
+def main(
+    benchmark: type[Benchmark], description: str | None, sections: list[str], usual: int = 4, seconds: int = 2
+) -> None:
     parser = argparse.ArgumentParser(description=description, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("sections", nargs="*", metavar="SECTION", default=sections[:usual])
     parser.add_argument("--directory", type=pathlib.Path, help="a directory on a disk")
     parser.add_argument("--rounds", type=int, default=5)
-    parser.add_argument("--seconds", type=int, default=2, help="of each measurement")
+    parser.add_argument("--seconds", type=int, default=seconds, help="of each measurement")
     parser.add_argument("--rows", default="", metavar="REGEX", help="measures only the rows with these names")
     parser.add_argument("--drey", type=pathlib.Path, default=processes.BINARIES / "drey")
     parser.add_argument("--bench", type=pathlib.Path, default=processes.BINARIES / "drey-bench")

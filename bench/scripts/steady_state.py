@@ -1,0 +1,149 @@
+#!/usr/bin/env python3
+"""Measures filled stores in their steady state, through etcd's API. These are the headline figures.
+
+usage: bench/scripts/steady_state.py [--directory DIR] [--rounds 5] [--seconds 30] [SECTION ...]
+
+sections (without any: the first two):
+  large   one node with 250,000 keys of 4 KiB, beside etcd; each round fills a new store
+  small   three nodes with 100,000 keys of 256 B, beside etcd
+  growth  overwrites of 4 KiB in a store of 10 GiB, beside one of 1 GiB
+
+The history is compacted as Kubernetes does it, but every ten seconds, and completely after each load.
+CPU time and written bytes count until the nodes are idle again. The other options are those of speed.py.
+"""
+
+import contextlib
+import http.client
+import json
+import subprocess
+import time
+from collections.abc import Callable
+from functools import partial
+
+import speed
+from speed import KEYS, QUIET_CORES, ROWS, Benchmark, Summary, System, summary_of, table
+
+LARGE_KEYS = 250_000
+LARGE = "--value-size 4096 --connections 16 --clients 64"
+COMPACT_EVERY_S = 10
+# An idle node writes less in a second.
+QUIET_BYTES = 1 << 20
+
+Figures = dict[str, float]
+
+
+class History:
+    """Compacts the history of a system."""
+
+    def __init__(self, system: System) -> None:
+        self.address = system.nodes[0].address
+        self.compacted = self.previous = self.revision()
+
+    def call(self, method: str, request: dict[str, object]) -> int:
+        with contextlib.closing(http.client.HTTPConnection(self.address)) as connection:
+            connection.request("POST", f"/v3/kv/{method}", json.dumps(request), {"content-type": "application/json"})
+            return int(json.load(connection.getresponse())["header"]["revision"])
+
+    def revision(self) -> int:
+        return self.call("range", {"key": "AA=="})
+
+    def compact(self) -> None:
+        """Compacts up to the revision of the previous call."""
+        if self.previous > self.compacted:
+            self.call("compaction", {"revision": self.previous})
+        self.compacted = self.previous
+        self.previous = self.revision()
+
+
+def usage(system: System) -> tuple[float, int]:
+    """Returns the CPU seconds and the written bytes of all nodes."""
+    return sum(node.cpu_seconds() for node in system.nodes), sum(node.written_bytes() for node in system.nodes)
+
+
+def wait_until_idle(system: System) -> None:
+    while True:
+        cpu_s, written = usage(system)
+        time.sleep(1)
+        cpu_s_now, written_now = usage(system)
+        if cpu_s_now - cpu_s < QUIET_CORES * len(system.nodes) and written_now - written < QUIET_BYTES:
+            return
+
+
+class SteadyState(Benchmark):
+    def peer(self) -> str:
+        return "before" if self.options.before else "etcd"
+
+    def steady(self, system: System, words: str) -> Summary:
+        """Runs a load. Adds the CPU time and the written bytes for each operation to its summary."""
+        history = History(system)
+        cpu_s, written = usage(system)
+        command = self.load_command(system, f"{words} --duration {self.options.seconds}s --seed {time.time_ns()}")
+        with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as generator:
+            while generator.poll() is None:
+                with contextlib.suppress(subprocess.TimeoutExpired):
+                    generator.wait(COMPACT_EVERY_S)
+                history.compact()
+            summary = summary_of(generator.communicate()[0])
+        history.compact()
+        wait_until_idle(system)
+        cpu_s_now, written_now = usage(system)
+        count = summary["operations"]
+        return summary | {"cpu_us": 1e6 * (cpu_s_now - cpu_s) / count, "bytes": (written_now - written) / count}
+
+    def figures(self, system: System, row: str, words: str) -> Figures:
+        if not self.is_selected(row):
+            return {}
+        summary = self.steady(system, words)
+        figures = {row: summary["ops_per_second"], f"{row}: µs of CPU for each": summary["cpu_us"]}
+        return figures | ({f"{row}: bytes written for each": summary["bytes"]} if summary["puts"] else {})
+
+    def compare_all(self, first: Callable[[], Figures], second: Callable[[], Figures]) -> None:
+        pairs = self.alternate(first, second)
+        for row in pairs[0][0]:
+            speed.print_row(row, [(one[row], other[row]) for one, other in pairs])
+
+    def large(self) -> None:
+        def measure(name: str) -> Figures:
+            words = f"{LARGE} --key-count {LARGE_KEYS}"
+            with self.running(name, 1) as system:
+                system.target = "etcd"
+                began = time.monotonic()
+                self.load(system, f"{words} --preload --operations 1")
+                figures = {"loading, 256 clients": LARGE_KEYS / (time.monotonic() - began)}
+                wait_until_idle(system)
+                figures |= self.figures(system, "overwrites, 64 clients", words)
+                figures |= self.figures(system, "gets, 64 clients", f"{words} --puts 0")
+                row = "p99 of 1,000 overwrites a second, µs"
+                if self.is_selected(row):
+                    # The node still has the background work of this load.
+                    self.load(system, f"{words} --duration {min(self.options.seconds, COMPACT_EVERY_S)}s")
+                    figures[row] = self.steady(system, f"{words} --rate 1000")["p99_us"]
+                return figures
+
+        table("one node, 250,000 keys of 4 KiB", self.peer(), "drey")
+        self.compare_all(partial(measure, self.peer()), partial(measure, "drey"))
+
+    def small(self) -> None:
+        with self.clusters("etcd") as systems:
+            for system in systems:
+                wait_until_idle(system)
+            table("three nodes, 100,000 keys of 256 B", self.peer(), "drey")
+            for row in ("puts, 64 clients", "puts, 1,000 clients", "ranges of 100 keys, 16 clients"):
+                words = f"--key-count {KEYS} --connections 16 --to leader {ROWS[row]}"
+                self.compare_all(*(partial(self.figures, system, row, words) for system in systems))
+
+    def growth(self) -> None:
+        with self.running("drey", 1) as small, self.running("drey", 1) as large:
+            measures = []
+            for system, keys in ((small, LARGE_KEYS), (large, 10 * LARGE_KEYS)):
+                system.target = "etcd"
+                words = f"{LARGE} --key-count {keys}"
+                self.load(system, f"{words} --preload --operations 1")
+                wait_until_idle(system)
+                measures.append(partial(self.figures, system, "overwrites, 64 clients", words))
+            table("one node, keys of 4 KiB", "1 GiB", "10 GiB")
+            self.compare_all(*measures)
+
+
+if __name__ == "__main__":
+    speed.main(SteadyState, __doc__, ["large", "small", "growth"], usual=2, seconds=30)
