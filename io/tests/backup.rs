@@ -11,6 +11,7 @@ use drey_io::{
     Scan, block_on,
 };
 use futures_lite::future;
+use xxhash_rust::xxh3::xxh3_64;
 
 async fn archive(node: &NodeHandle) -> Vec<u8> {
     let mut backup = node.backup(std::iter::empty::<String>()).await.unwrap();
@@ -331,5 +332,33 @@ fn a_restored_bucket_has_its_past() {
         while matches!(changes.next().await.unwrap().kind, drey_io::ChangeKind::Put(_)) {}
         assert_eq!(copy.get("brief", Read::Linearizable).await, Ok(None));
         node.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_large_upload_is_written_as_it_arrives_and_appears_only_if_it_is_whole() {
+    block_on(async {
+        let node = Node::start(Config::in_memory()).await.unwrap();
+        let value: Vec<u8> = (0..1u64 << 16).flat_map(|at| xxh3_64(&at.to_le_bytes()).to_le_bytes()).collect();
+        for (name, max_bytes, keys) in [("a", None, 20), ("bounded", Some(1 << 30), 4), ("c", None, 1)] {
+            node.create_bucket_with(name, BucketOptions { max_bytes, ..BucketOptions::default() }).await.unwrap();
+            for key in 0..keys {
+                node.bucket(name).put(key.to_string(), value.clone()).await.unwrap();
+            }
+        }
+        let archive = archive(&node).await;
+        let (start, end) = archive.split_at(archive.len() - 1);
+        node.bucket("a").delete_all().await.unwrap();
+        for (last_byte, outcome, keys) in [(!end[0], Err("data_loss"), 0), (end[0], Ok(25), 20)] {
+            let upload = node.receive_archive(RestoreOptions { buckets: Vec::new(), replace: true }).unwrap();
+            for part in start.chunks(100_000) {
+                assert!(upload.write(part.to_vec().into()).await);
+            }
+            assert_eq!(node.list_buckets("a.restoring-").await.unwrap().len(), 1);
+            assert!(upload.write(vec![last_byte].into()).await);
+            assert_eq!(upload.finish().await.map(|restored| restored.keys).map_err(|error| error.code()), outcome);
+            assert_eq!((entries(&node, "a").await.len(), node.list_buckets("").await.unwrap().len()), (keys, 4));
+        }
+        assert!(entries(&node, "bounded").await.iter().map(|entry| &entry.value).eq([&value; 4]));
     });
 }

@@ -122,6 +122,18 @@ impl<R: Read> Reader<R> {
         &self.source
     }
 
+    #[doc(hidden)]
+    pub fn input(&mut self) -> &mut R {
+        &mut self.input
+    }
+
+    /// Returns a reader that continues from here. The caller must rewind the input before it uses this one again.
+    #[doc(hidden)]
+    pub fn fork(&mut self) -> Reader<&mut R> {
+        let Reader { position, checksum, bucket, buckets, has_ended, .. } = *self;
+        Reader { input: &mut self.input, source: self.source.clone(), position, checksum, bucket, buckets, has_ended }
+    }
+
     /// Returns how many bytes of the archive were read.
     pub fn position(&self) -> u64 {
         self.position

@@ -4,11 +4,13 @@
 //! of their own, so that they do not delay the executors.
 
 mod identities;
+mod input;
 mod repeat;
 mod restore;
 mod save;
 mod shipping;
 mod snapshots;
+mod writes;
 
 use std::sync::Arc;
 use std::time::Duration;

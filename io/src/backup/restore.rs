@@ -1,18 +1,16 @@
 //! Loads buckets from an archive.
 //!
-//! The whole archive is checked before the first write. So it has to be in a file: one that is sent
-//! to the node is written to a file without a name first.
+//! An upload is written to buckets with temporary names as it arrives. They get their final names only after the whole
+//! archive has been verified. A file and the start of an upload are also checked first, so most mistakes fail at once.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
-use std::future::poll_fn;
-use std::io::{Seek, Write};
-use std::pin::Pin;
-use std::task::Poll;
 
 use bytes::Bytes;
-use drey_core::archive::{ArchiveError, Part, Reader, Record, is_unfinished, last_possible_version, unfinished_names};
-use drey_core::internal::{self, Loader, Operation};
+use drey_core::archive::{
+    ArchivedBucket, Part, Reader, Record, is_unfinished, last_possible_version, unfinished_names,
+};
+use drey_core::internal::Loader;
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::system::Identities;
@@ -21,8 +19,9 @@ use drey_core::{Error, Version};
 use futures_lite::future::block_on;
 
 use super::identities::{self, RestoredIdentities, WithIdentities};
+use super::input::{Archive, Input, read_ahead, unreadable};
 use super::repeat::{PATIENCE, START_PATIENCE, is_not_applied, is_temporary, repeat};
-use super::snapshots::SpaceGuard;
+use super::writes::Writes;
 use super::{spawn, stopped};
 use crate::calls::{buckets, functions, history, protection};
 use crate::embedded::BucketOptions;
@@ -30,10 +29,7 @@ use crate::node::handle::NodeHandle;
 use crate::runtime;
 use crate::threads::mailbox::Reply;
 
-/// How many batches are written at the same time.
-const BATCHES_MAX: usize = 16;
-
-/// How many parts of an archive may wait to be written to the file.
+/// How many parts of an archive may wait to be read.
 const PARTS_WAITING_MAX: usize = 4;
 
 /// What to restore from an archive.
@@ -57,7 +53,7 @@ pub struct Restored {
 }
 
 /// An archive on its way to a node, which then restores it. If this is dropped before
-/// [`Upload::finish`], nothing changes.
+/// [`Upload::finish`], no bucket changes.
 #[derive(Debug)]
 pub struct Upload {
     parts: flume::Sender<Option<Bytes>>,
@@ -100,8 +96,9 @@ impl NodeHandle {
     /// [`Error::DataLoss`] for a damaged archive, [`Error::BucketExists`], [`Error::NotFound`] if
     /// the archive lacks a bucket, and the errors of any write. Unless the message says otherwise,
     /// nothing is restored then.
-    pub async fn restore(&self, mut archive: File, options: RestoreOptions) -> Result<Restored, Error> {
-        let restored = spawn(self, move |node| restore(node, &mut archive, &options, WithIdentities::InNewCluster))?;
+    pub async fn restore(&self, archive: File, options: RestoreOptions) -> Result<Restored, Error> {
+        let restored =
+            spawn(self, move |node| restore(node, Input::File(archive), &options, WithIdentities::InNewCluster))?;
         Ok(restored.await.map_err(stopped)??.0)
     }
 
@@ -116,130 +113,112 @@ impl NodeHandle {
     #[doc(hidden)]
     pub fn receive_archive_with(&self, options: RestoreOptions, with: WithIdentities) -> Result<Upload, Error> {
         let (sender, parts) = flume::bounded(PARTS_WAITING_MAX);
-        let restored = spawn(self, move |node| {
-            let mut archive = receive(node, &parts)?;
-            restore(node, &mut archive, &options, with)
-        })?;
+        let restored = spawn(self, move |node| restore(node, Input::upload(node, parts)?, &options, with))?;
         Ok(Upload { parts: sender, restored })
     }
 }
 
-/// Writes the parts to a file without a name.
-fn receive(node: &NodeHandle, parts: &flume::Receiver<Option<Bytes>>) -> Result<File, Error> {
-    let mut space = SpaceGuard::new(node);
-    let cannot_write = |error| Error::NotReady(format!("cannot write the archive to a file: {error}"));
-    let mut file = match node.snapshot_directory()? {
-        Some(directory) => tempfile::tempfile_in(directory),
-        None => tempfile::tempfile(),
-    }
-    .map_err(cannot_write)?;
-    while let Some(part) = parts.recv().map_err(|_| Error::invalid("the archive was not sent completely"))? {
-        space.take(part.len())?;
-        file.write_all(&part).map_err(cannot_write)?;
-    }
-    Ok(file)
-}
-
 pub(super) fn restore(
     node: &NodeHandle,
-    archive: &mut File,
+    input: Input,
     options: &RestoreOptions,
     with: WithIdentities,
 ) -> Result<(Restored, RestoredIdentities), Error> {
-    let targets = check_archive(archive, &options.buckets)?;
-    let (cluster, archived) = read_identities(archive)?;
+    let selection = Selection::of(&options.buckets)?;
+    let mut archive = input.open()?;
+    let (mut names, archived) = read_ahead(&mut archive, |start| check_start(start, &selection))?;
+    names.extend(selection.0.values().cloned());
     block_on(async {
         check_format(node).await?;
-        check_buckets(node, &targets, options.replace).await?;
-        let plan = identities::Plan::new(node, &cluster, archived, with, options.buckets.is_empty()).await?;
-        let mut restoration =
-            Restoration { node, targets: &targets, unfinished: BTreeMap::new(), finished: Vec::new(), uncertain: None };
-        match restoration.run(archive, options.replace).await {
+        check_buckets(node, &names, options.replace).await?;
+        let cluster = &archive.source().cluster;
+        let plan = identities::Plan::new(node, cluster, archived, with, options.buckets.is_empty()).await?;
+        let mut restoration = Restoration {
+            node,
+            replace: options.replace,
+            checked: names,
+            writes: Writes::default(),
+            unfinished: BTreeMap::new(),
+            protected: Vec::new(),
+            finished: Vec::new(),
+            uncertain: None,
+        };
+        match restoration.run(&mut archive, &selection).await {
             Ok(restored) => Ok((restored, plan.apply(node).await?)),
             Err(error) => Err(restoration.undo(error).await),
         }
     })
 }
 
-/// Returns the id of the archived cluster, and its identities.
-fn read_identities(archive: &mut File) -> Result<(String, Identities), Error> {
-    let mut reader = open(archive)?;
-    let identities = match reader.next_part().map_err(unreadable)? {
-        Some(Part::Identities(identities)) => identities,
-        _ => Identities::default(),
-    };
-    Ok((reader.source().cluster.clone(), identities))
+/// The new names of the buckets to restore, by their names in the archive. Without any, all are restored.
+struct Selection(BTreeMap<BucketName, BucketName>);
+
+type Names = BTreeSet<BucketName>;
+
+impl Selection {
+    fn of(chosen: &[(String, String)]) -> Result<Selection, Error> {
+        let mut names = BTreeMap::new();
+        for (from, to) in chosen {
+            // Elsewhere, an empty name means the default bucket. Here it is most likely a mistake.
+            if from.is_empty() || to.is_empty() {
+                return Err(Error::invalid("the name of a bucket is empty"));
+            }
+            let to = buckets::unreserved(BucketName::new(to.clone())?)?;
+            if names.values().any(|other| *other == to) || names.insert(BucketName::new(from.clone())?, to).is_some() {
+                return Err(Error::invalid("a bucket is named twice"));
+            }
+        }
+        Ok(Selection(names))
+    }
+
+    fn new_name(&self, archived: &BucketName) -> Option<BucketName> {
+        if self.0.is_empty() && !is_unfinished(archived) { Some(archived) } else { self.0.get(archived) }.cloned()
+    }
+
+    /// Checks that the chosen buckets are among all buckets of the archive.
+    fn require_among(&self, found: &Names) -> Result<(), Error> {
+        let Some(missing) = self.0.keys().find(|name| !found.contains(*name)) else { return Ok(()) };
+        let found = found.iter().map(BucketName::as_str).collect::<Vec<_>>().join(", ");
+        Err(Error::NotFound(format!("the archive has no bucket {:?}: its buckets are {found}", missing.as_str())))
+    }
 }
 
-/// A bucket that is restored: its new name, and its options.
-struct Target {
-    name: BucketName,
-    options: BucketOptions,
-    /// The highest version that the archived bucket can have reached since.
-    last_version: Version,
-    /// A copy under another name is not.
-    is_protected: bool,
+/// Verifies the start of an archive. Returns the new names of the buckets in it, and the identities.
+fn check_start(reader: &mut Reader<&mut Input>, selection: &Selection) -> Result<(Names, Identities), Error> {
+    let mut found = Names::new();
+    let mut identities = Identities::default();
+    while reader.position() < reader.input().checked_first_bytes() {
+        match reader.next_part().map_err(unreadable)? {
+            Some(Part::Identities(archived)) => identities = archived,
+            Some(Part::Record(Record::Bucket(bucket))) => drop(found.insert(bucket.name)),
+            Some(_) => {}
+            None => {
+                selection.require_among(&found)?;
+                break;
+            }
+        }
+    }
+    Ok((found.iter().filter_map(|name| selection.new_name(name)).collect(), identities))
 }
 
-/// The buckets to restore, by their names in the archive.
-type Targets = BTreeMap<BucketName, Target>;
-
-/// Reads and verifies the whole archive. Returns the buckets to restore.
-fn check_archive(archive: &mut File, chosen: &[(String, String)]) -> Result<Targets, Error> {
-    let mut found = Targets::new();
-    let (mut current, mut is_protected) = (None, false);
-    let mut reader = open(archive)?;
-    let elapsed_ms = runtime::now().wall_ms.saturating_sub(reader.source().written_ms);
+/// Reads a bucket to its end, and raises its version and its maximum size to those of its keys.
+fn measure(reader: &mut Reader<&mut Input>, bucket: &mut ArchivedBucket) -> Result<(), Error> {
     while let Some(part) = reader.next_part().map_err(unreadable)? {
         match part {
-            Part::Record(Record::Bucket(bucket)) => current = Some(bucket),
-            // The files of `drey recover` only know the versions of keys.
             Part::Record(Record::Entries { entries, .. }) => {
-                if let Some(bucket) = &mut current {
-                    bucket.version = entries.iter().map(|entry| entry.version).fold(bucket.version, Version::max);
-                }
+                bucket.version = entries.iter().map(|entry| entry.version).fold(bucket.version, Version::max);
             }
             Part::Collections { parts, .. } => {
-                if let Some(bucket) = &mut current {
-                    bucket.version = parts.iter().map(|part| part.version).fold(bucket.version, Version::max);
-                }
+                bucket.version = parts.iter().map(|part| part.version).fold(bucket.version, Version::max);
             }
-            Part::Protection => is_protected = true,
             Part::Record(Record::EndOfBucket(count)) => {
-                let Some(bucket) = current.take() else { continue };
-                // A bucket can slightly exceed its maximum size.
-                let max_bytes = bucket.max_bytes.map(|max_bytes| max_bytes.max(count.bytes));
-                let options = BucketOptions { default_ttl_ms: bucket.default_ttl_ms, max_bytes, if_not_exists: false };
-                let last_version = last_possible_version(bucket.version, elapsed_ms);
-                let is_protected = std::mem::take(&mut is_protected);
-                found.insert(bucket.name.clone(), Target { name: bucket.name, options, last_version, is_protected });
+                bucket.max_bytes = bucket.max_bytes.map(|max_bytes| max_bytes.max(count.bytes));
+                break;
             }
             _ => {}
         }
     }
-    if chosen.is_empty() {
-        found.retain(|name, _| !is_unfinished(name));
-        return Ok(found);
-    }
-    let mut targets = Targets::new();
-    for (from, to) in chosen {
-        // Elsewhere, an empty name means the default bucket. Here it is most likely a mistake.
-        if from.is_empty() || to.is_empty() {
-            return Err(Error::invalid("the name of a bucket is empty"));
-        }
-        let (from, to) = (BucketName::new(from.clone())?, buckets::unreserved(BucketName::new(to.clone())?)?);
-        let Some(archived) = found.get(&from) else {
-            let found: Vec<&str> = found.keys().map(BucketName::as_str).collect();
-            let (from, found) = (from.as_str(), found.join(", "));
-            return Err(Error::NotFound(format!("the archive has no bucket {from:?}: its buckets are {found}")));
-        };
-        let is_taken = targets.values().any(|other| other.name == to);
-        let is_protected = archived.is_protected && from == to;
-        if is_taken || targets.insert(from, Target { name: to, is_protected, ..*archived }).is_some() {
-            return Err(Error::invalid("a bucket is named twice"));
-        }
-    }
-    Ok(targets)
+    Ok(())
 }
 
 /// Checks that all members can give a bucket another name. In a new cluster, this takes a moment.
@@ -257,8 +236,8 @@ async fn check_format(node: &NodeHandle) -> Result<(), Error> {
     repeat(START_PATIENCE, is_not_applied, check).await
 }
 
-async fn check_buckets(node: &NodeHandle, targets: &Targets, replace: bool) -> Result<(), Error> {
-    for Target { name, .. } in targets.values().filter(|_| !replace) {
+async fn check_buckets(node: &NodeHandle, names: &Names, replace: bool) -> Result<(), Error> {
+    for name in names.iter().filter(|_| !replace) {
         match repeat(START_PATIENCE, is_not_applied, || node.describe_bucket(name.as_bytes().clone())).await {
             Ok(bucket)
                 if *name == BucketName::DEFAULT
@@ -270,61 +249,85 @@ async fn check_buckets(node: &NodeHandle, targets: &Targets, replace: bool) -> R
             Err(error) => return Err(error),
         }
     }
-    let names = || targets.values().map(|target| &target.name);
-    repeat(START_PATIENCE, is_temporary, || protection::require_none(node, names())).await
-}
-
-fn open(archive: &mut File) -> Result<Reader<&mut File>, Error> {
-    archive.rewind().map_err(|error| unreadable(error.into()))?;
-    Reader::new(archive).map_err(unreadable)
-}
-
-pub(super) fn unreadable(error: ArchiveError) -> Error {
-    match error {
-        ArchiveError::Io(_) => Error::NotReady(error.to_string()),
-        ArchiveError::NotAnArchive | ArchiveError::Newer(_) => Error::invalid(error.to_string()),
-        ArchiveError::Truncated(_) | ArchiveError::Damaged { .. } => Error::DataLoss(error.to_string()),
-    }
+    repeat(START_PATIENCE, is_temporary, || protection::require_none(node, names.iter())).await
 }
 
 /// A restoration in progress. It writes to new buckets with temporary names. Once all are complete,
 /// they get their final names, one after the other.
 struct Restoration<'a> {
     node: &'a NodeHandle,
-    targets: &'a Targets,
-    /// The buckets that have temporary names, by their names in the archive.
+    replace: bool,
+    /// The final names that were free, or could be replaced, before the first write.
+    checked: Names,
+    writes: Writes,
+    /// The buckets that have temporary names, by their final names.
     unfinished: BTreeMap<BucketName, BucketInfo>,
+    /// The buckets to protect. A copy under another name is not among them.
+    protected: Vec<BucketName>,
     /// The buckets that have their final names.
-    finished: Vec<&'a BucketName>,
+    finished: Vec<BucketName>,
     /// The bucket that may have got its final name, though no reply says so.
-    uncertain: Option<&'a BucketName>,
+    uncertain: Option<BucketName>,
 }
 
-impl<'a> Restoration<'a> {
-    async fn run(&mut self, archive: &mut File, replace: bool) -> Result<Restored, Error> {
-        for (archived, target) in self.targets {
-            let skip = || buckets::skip_versions(self.node, target.name.clone(), target.last_version);
-            repeat(START_PATIENCE, is_temporary, skip).await?;
-            let bucket = self.create(target).await?;
-            self.unfinished.insert(archived.clone(), bucket);
+impl Restoration<'_> {
+    async fn run(&mut self, archive: &mut Archive, selection: &Selection) -> Result<Restored, Error> {
+        let mut found = Names::new();
+        let mut keys = 0;
+        while let Some(part) = self.next_part(archive).await? {
+            let Part::Record(Record::Bucket(bucket)) = part else { continue };
+            found.insert(bucket.name.clone());
+            let Some(name) = selection.new_name(&bucket.name) else { continue };
+            if !self.unfinished.contains_key(&name) {
+                let created = self.create(archive, bucket.clone(), &name).await?;
+                self.unfinished.insert(name.clone(), created);
+            }
+            keys += self.write(archive, &name, name != bucket.name).await?;
         }
-        let keys = self.write(archive).await?;
-        for (archived, target) in self.targets {
-            self.finish(archived, &target.name, replace).await?;
+        selection.require_among(&found)?;
+        for name in self.unfinished.keys().cloned().collect::<Vec<_>>() {
+            self.finish(name).await?;
         }
-        for target in self.targets.values().filter(|target| target.is_protected) {
-            repeat(PATIENCE, is_temporary, || protection::set(self.node, target.name.clone(), true)).await?;
+        for name in &self.protected {
+            repeat(PATIENCE, is_temporary, || protection::set(self.node, name.clone(), true)).await?;
         }
-        Ok(Restored { buckets: self.targets.len() as u64, keys })
+        Ok(Restored { buckets: self.finished.len() as u64, keys })
     }
 
-    /// Creates a bucket under the first free temporary name.
-    async fn create(&self, target: &Target) -> Result<BucketInfo, Error> {
-        let options = match target.name == BucketName::DEFAULT {
+    async fn next_part(&mut self, archive: &mut Archive) -> Result<Option<Part>, Error> {
+        let part = archive.next_part().map_err(unreadable);
+        if part.is_err() {
+            // A late write could otherwise reach the bucket of the next attempt, which has the same name.
+            drop(self.writes.wait(0).await);
+        }
+        part
+    }
+
+    /// Creates the bucket that begins in the archive, under the first free temporary name.
+    async fn create(
+        &self,
+        archive: &mut Archive,
+        mut bucket: ArchivedBucket,
+        name: &BucketName,
+    ) -> Result<BucketInfo, Error> {
+        if !self.checked.contains(name) {
+            check_buckets(self.node, &[name.clone()].into(), self.replace).await?;
+        }
+        // A bucket can exceed its maximum size. The files of `drey recover`, which name no cluster, only know the
+        // versions of keys.
+        if bucket.max_bytes.is_some() || archive.source().cluster.is_empty() {
+            read_ahead(archive, |rest| measure(rest, &mut bucket))?;
+        }
+        let elapsed_ms = runtime::now().wall_ms.saturating_sub(archive.source().written_ms);
+        let skip =
+            || buckets::skip_versions(self.node, name.clone(), last_possible_version(bucket.version, elapsed_ms));
+        repeat(START_PATIENCE, is_temporary, skip).await?;
+        let ArchivedBucket { default_ttl_ms, max_bytes, .. } = bucket;
+        let options = match *name == BucketName::DEFAULT {
             true => BucketOptions::default(),
-            false => target.options,
+            false => BucketOptions { default_ttl_ms, max_bytes, if_not_exists: false },
         };
-        for name in unfinished_names(&target.name, self.node.groups()) {
+        for name in unfinished_names(name, self.node.groups()) {
             let create = || buckets::create_any(self.node, name.clone(), None, options, None);
             match repeat(START_PATIENCE, is_not_applied, create).await {
                 Ok((bucket, _)) => return Ok(bucket),
@@ -336,66 +339,65 @@ impl<'a> Restoration<'a> {
         Err(Error::QuotaExceeded("all temporary names are in use".to_owned()))
     }
 
-    /// Writes all histories and keys. Returns the number of keys.
-    async fn write(&mut self, archive: &mut File) -> Result<u64, Error> {
-        let mut reader = open(archive)?;
+    /// Writes the history and the keys of a bucket. Returns the number of keys.
+    async fn write(&mut self, archive: &mut Archive, name: &BucketName, is_copy: bool) -> Result<u64, Error> {
+        let target = &self.unfinished[name];
+        let mut loader = Loader::new(target.name.clone(), target.default_ttl_ms.is_some(), is_copy);
         let mut keys = 0;
-        let mut current: Option<(&mut BucketInfo, Loader)> = None;
-        let mut batches = Writes::default();
-        while let Some(part) = reader.next_part().map_err(unreadable)? {
-            if let Part::Record(Record::Bucket(bucket)) = &part {
-                let is_copy = self.targets.get(&bucket.name).is_some_and(|target| target.name != bucket.name);
-                current = self.unfinished.get_mut(&bucket.name).map(|target| {
-                    let loader = Loader::new(target.name.clone(), target.default_ttl_ms.is_some(), is_copy);
-                    (target, loader)
-                });
+        while let Some(part) = self.next_part(archive).await? {
+            match part {
+                Part::Record(Record::EndOfBucket(_)) => break,
+                Part::Protection if !is_copy => self.protected.push(name.clone()),
+                _ => {}
             }
-            let Some((target, loader)) = &mut current else { continue };
             let load = loader.load(part, runtime::now().wall_ms)?;
             keys += load.keys;
             for command in load.commands {
-                let is_batch = matches!(command.write, internal::Write::Batch { .. });
-                let written = write(self.node.clone(), Operation::Write(command));
-                if is_batch {
-                    batches.pending.push(Box::pin(async { written.await.map(drop) }));
-                    batches.wait(BATCHES_MAX - 1).await?;
-                } else if let internal::Reply::Created { bucket, .. } = written.await? {
-                    // The replay of a history gives the bucket another version of its creation.
-                    **target = bucket;
-                }
+                self.writes.begin(self.node, command).await?;
             }
         }
-        batches.wait(0).await?;
+        self.writes.wait(0).await?;
+        self.note_replayed();
         Ok(keys)
     }
 
+    /// The replay of a history gives its bucket another version of its creation.
+    fn note_replayed(&mut self) {
+        if let Some(replayed) = self.writes.replayed.take()
+            && let Some(bucket) = self.unfinished.values_mut().find(|bucket| bucket.name == replayed.name)
+        {
+            *bucket = replayed;
+        }
+    }
+
     /// Gives a complete bucket its final name.
-    async fn finish(&mut self, archived: &BucketName, name: &'a BucketName, replace: bool) -> Result<(), Error> {
-        let Some(bucket) = self.unfinished.get(archived) else { return Ok(()) };
+    async fn finish(&mut self, name: BucketName) -> Result<(), Error> {
+        let bucket = &self.unfinished[&name];
         let (unfinished, version) = (&bucket.name, bucket.created_version);
-        let rename = || buckets::rename(self.node, unfinished.clone(), name.clone(), version, replace);
+        let rename = || buckets::rename(self.node, unfinished.clone(), name.clone(), version, self.replace);
         let renamed = repeat(PATIENCE, is_temporary, rename).await;
-        renamed.inspect_err(|error| self.uncertain = is_temporary(error).then_some(name))?;
-        self.unfinished.remove(archived);
+        renamed.inspect_err(|error| self.uncertain = is_temporary(error).then(|| name.clone()))?;
+        self.unfinished.remove(&name);
         self.finished.push(name);
         Ok(())
     }
 
     /// Removes the unfinished buckets. Returns the error with what remains.
     async fn undo(&mut self, error: Error) -> Error {
+        self.note_replayed();
         let mut left = Vec::new();
-        for (archived, BucketInfo { name, created_version, .. }) in &self.unfinished {
+        for (final_name, BucketInfo { name, created_version, .. }) in &self.unfinished {
             let drop = || buckets::drop(self.node, name.as_bytes().clone(), None, Some(*created_version));
             // After one failure, the others would most likely take as long.
             let existed = if left.is_empty() { repeat(START_PATIENCE, is_temporary, drop).await.ok() } else { None };
             match existed {
-                Some(true) if self.uncertain == Some(&self.targets[archived].name) => self.uncertain = None,
+                Some(true) if self.uncertain.as_ref() == Some(final_name) => self.uncertain = None,
                 Some(_) => {}
-                None => left.push(name),
+                None => left.push(name.clone()),
             }
         }
-        let list = |names: &[&BucketName]| names.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
-        let except = self.uncertain.map(|name| format!(", except perhaps {name}")).unwrap_or_default();
+        let list = |names: &[BucketName]| names.iter().map(|name| name.as_str()).collect::<Vec<_>>().join(", ");
+        let except = self.uncertain.as_ref().map(|name| format!(", except perhaps {name}")).unwrap_or_default();
         let mut why = match self.finished.as_slice() {
             [] => format!("no bucket has changed{except}"),
             finished => format!("these buckets were restored before: {}; no other has changed{except}", list(finished)),
@@ -407,37 +409,5 @@ impl<'a> Restoration<'a> {
             ));
         }
         Error::Explained { error: Box::new(error.plain().clone()), why }
-    }
-}
-
-async fn write(node: NodeHandle, operation: Operation) -> Result<internal::Reply, Error> {
-    repeat(PATIENCE, is_temporary, || node.perform(operation.clone())).await
-}
-
-type PendingWrite = Pin<Box<dyn Future<Output = Result<(), Error>>>>;
-
-/// Writes in progress.
-#[derive(Default)]
-struct Writes {
-    pending: Vec<PendingWrite>,
-}
-
-impl Writes {
-    /// Waits until at most `max` writes are in progress.
-    async fn wait(&mut self, max: usize) -> Result<(), Error> {
-        poll_fn(|context| {
-            let mut outcome = Ok(());
-            self.pending.retain_mut(|write| match write.as_mut().poll(context) {
-                Poll::Pending => true,
-                Poll::Ready(written) => {
-                    if outcome.is_ok() {
-                        outcome = written;
-                    }
-                    false
-                }
-            });
-            if outcome.is_err() || self.pending.len() <= max { Poll::Ready(outcome) } else { Poll::Pending }
-        })
-        .await
     }
 }

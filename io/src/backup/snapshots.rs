@@ -11,6 +11,7 @@ use tempfile::NamedTempFile;
 use time::OffsetDateTime;
 
 use super::identities::{RestoredIdentities, WithIdentities};
+use super::input::Input;
 use super::restore::{RestoreOptions, Restored, restore};
 use super::{Backup, spawn, stopped};
 use crate::files::identity::json_file;
@@ -121,12 +122,12 @@ impl NodeHandle {
     ) -> Result<(Restored, RestoredIdentities), Error> {
         let directory = self.snapshot_directory()?.ok_or_else(no_files)?;
         let path = path_of(&directory, name)?;
-        let mut archive = match File::open(&path) {
+        let archive = match File::open(&path) {
             Ok(archive) => archive,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Err(no_snapshot(name)),
             Err(error) => return Err(Error::NotReady(format!("cannot read the snapshot: {error}"))),
         };
-        spawn(self, move |node| restore(node, &mut archive, &options, with))?.await.map_err(stopped)?
+        spawn(self, move |node| restore(node, Input::File(archive), &options, with))?.await.map_err(stopped)?
     }
 
     /// Deletes a snapshot of this node.

@@ -19,6 +19,8 @@ use crate::source::Source;
 
 /// How many unreadable objects a restore tries to go around.
 const UNREADABLE_MAX: usize = 16;
+/// The write buffer of a scratch store. Each flush costs several syncs.
+const BUFFER_BYTES: usize = 32 << 20;
 
 /// Replays groups of one fork to one moment.
 pub(crate) struct Replayer<'a> {
@@ -107,7 +109,8 @@ impl<'a> Replayer<'a> {
         output: Output<'_>,
     ) -> Result<Replayed, ObjectError> {
         let directory = TempDir::new_in(self.scratch).map_err(|error| self.scratch_failed(&error))?;
-        let store = LsmStore::open(directory.path(), LsmOptions::default());
+        let store =
+            LsmStore::open(directory.path(), LsmOptions { buffer_bytes: BUFFER_BYTES, ..LsmOptions::default() });
         let replay = store.and_then(|store| Replay::new(store, self.source.folder(group), until.clone()));
         let mut replay = replay.map_err(|error| self.scratch_failed(&error))?;
         let ended = self.source.fetch(&plan.objects, |name, content| {
