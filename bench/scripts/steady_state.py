@@ -4,9 +4,10 @@
 usage: bench/scripts/steady_state.py [--directory DIR] [--rounds 5] [--seconds 30] [SECTION ...]
 
 sections (without any: the first two):
-  large   one node with 250,000 keys of 4 KiB, beside etcd; each round fills a new store
-  small   three nodes with 100,000 keys of 256 B, beside etcd
-  growth  overwrites of 4 KiB in a store of 10 GiB, beside one of 1 GiB
+  large    one node with 250,000 keys of 4 KiB, beside etcd; each round fills a new store
+  small    three nodes with 100,000 keys of 256 B, beside etcd
+  growth   overwrites of 4 KiB in a store of 10 GiB, beside one of 1 GiB
+  restore  a continuous backup and an archive of 2 GB go into a new node; needs --before
 
 The history is compacted as Kubernetes does it, but every ten seconds, and completely after each load.
 CPU time and written bytes count until the nodes are idle again. The other options are those of speed.py.
@@ -15,19 +16,27 @@ CPU time and written bytes count until the nodes are idle again. The other optio
 import contextlib
 import http.client
 import json
+import os
+import resource
+import socket
 import subprocess
 import time
 from collections.abc import Callable
 from functools import partial
 
+import processes
 import speed
 from speed import KEYS, QUIET_CORES, ROWS, Benchmark, Summary, System, summary_of, table
 
 LARGE_KEYS = 250_000
 LARGE = "--value-size 4096 --connections 16 --clients 64"
+RESTORED_KEYS = 200_000
+RESTORED_VALUE_BYTES = 10_000
 COMPACT_EVERY_S = 10
 # An idle node writes less in a second.
 QUIET_BYTES = 1 << 20
+# drey collects its remaining garbage after ten seconds without load, and looks at that every five seconds.
+DEFERRED_WORK_S = 15
 
 Figures = dict[str, float]
 
@@ -69,6 +78,19 @@ def wait_until_idle(system: System) -> None:
             return
 
 
+def fill_with_random_values(system: System) -> None:
+    """The values of the load generator overlap, so a backup would compress them."""
+    host, port = system.nodes[0].address.split(":")
+    command = b"*3\r\n$3\r\nSET\r\n$9\r\n%09d\r\n$%d\r\n%b\r\n"
+    with socket.create_connection((host, int(port))) as connection, connection.makefile("rb") as replies:
+        for first in range(0, RESTORED_KEYS, 100):
+            keys = range(first, first + 100)
+            for key in keys:
+                connection.sendall(command % (key, RESTORED_VALUE_BYTES, os.urandom(RESTORED_VALUE_BYTES)))
+            if any(replies.readline() != b"+OK\r\n" for _ in keys):
+                raise SystemExit("a SET has failed")
+
+
 class SteadyState(Benchmark):
     def peer(self) -> str:
         return "before" if self.options.before else "etcd"
@@ -85,6 +107,8 @@ class SteadyState(Benchmark):
                 history.compact()
             summary = summary_of(generator.communicate()[0])
         history.compact()
+        if system.name != "etcd" and "puts" in summary and not summary.get("rate"):
+            time.sleep(DEFERRED_WORK_S)
         wait_until_idle(system)
         cpu_s_now, written_now = usage(system)
         count = summary["operations"]
@@ -95,7 +119,7 @@ class SteadyState(Benchmark):
             return {}
         summary = self.steady(system, words)
         figures = {row: summary["ops_per_second"], f"{row}: µs of CPU for each": summary["cpu_us"]}
-        return figures | ({f"{row}: bytes written for each": summary["bytes"]} if summary["puts"] else {})
+        return figures | ({f"{row}: bytes written for each": summary["bytes"]} if "puts" in summary else {})
 
     def compare_all(self, first: Callable[[], Figures], second: Callable[[], Figures]) -> None:
         pairs = self.alternate(first, second)
@@ -144,6 +168,37 @@ class SteadyState(Benchmark):
             table("one node, keys of 4 KiB", "1 GiB", "10 GiB")
             self.compare_all(*measures)
 
+    def command(self, system: System, words: str) -> Summary:
+        """Runs a command with the program of a system."""
+        options = ["--server", system.nodes[0].address, "--output", "json"]
+        output: Summary = json.loads(speed.run(getattr(self.options, system.name), *options, *words.split()))
+        return output
+
+    def restore(self) -> None:
+        def written_by_commands() -> int:
+            return int(resource.getrusage(resource.RUSAGE_CHILDREN).ru_oublock * processes.SECTOR_BYTES)
+
+        def measure(name: str, row: str, words: str) -> Figures:
+            with self.running(name, 1) as system:
+                written = written_by_commands() + usage(system)[1]
+                began = time.monotonic()
+                size = self.command(system, f"backup restore {words}")["keys"] * RESTORED_VALUE_BYTES
+                rate = size / 1e6 / (time.monotonic() - began)
+                wait_until_idle(system)
+                written = written_by_commands() + usage(system)[1] - written
+                return {f"{row}, MB a second": rate, f"{row}, bytes written for 100": 100 * written / size}
+
+        with processes.new_directory("backups", self.options.directory) as place:
+            with self.running("before", 1) as source:
+                fill_with_random_values(source)
+                self.command(source, f"backup save {place}/archive")
+                self.command(source, f"backup to {place}/continuous")
+                processes.wait_until(lambda: self.command(source, "cluster")["backup"]["latest_ms"], 600, "the backup")
+            table("one node", "before", "drey")
+            for row, words in (("continuous", f"{place}/continuous --scratch {place}"), ("archive", f"{place}/archive")):
+                if self.is_selected(row):
+                    self.compare_all(*(partial(measure, name, row, words) for name in ("before", "drey")))
+
 
 if __name__ == "__main__":
-    speed.main(SteadyState, __doc__, ["large", "small", "growth"], usual=2, seconds=30)
+    speed.main(SteadyState, __doc__, ["large", "small", "growth", "restore"], usual=2, seconds=30)
