@@ -195,7 +195,8 @@ class SteadyState(Benchmark):
                 self.command(source, f"backup to {place}/continuous")
                 processes.wait_until(lambda: self.command(source, "cluster")["backup"]["latest_ms"], 600, "the backup")
             table("one node", "before", "drey")
-            for row, words in (("continuous", f"{place}/continuous --scratch {place}"), ("archive", f"{place}/archive")):
+            for row in ("continuous", "archive"):
+                words = f"{place}/{row} --scratch {place}"
                 if self.is_selected(row):
                     self.compare_all(*(partial(measure, name, row, words) for name in ("before", "drey")))
 

@@ -9,8 +9,14 @@
 
 use std::fmt;
 
+use bytes::Bytes;
+
+use crate::codec::{Codec, DecodeError, codec};
+use crate::limits::MEMBERS_MAX;
 pub use crate::log::spool_block::SpoolBlock;
-use crate::types::{GroupId, NodeId, Ticket};
+use crate::machine::keys::SUFFIX_BYTES_MAX;
+use crate::raft::NUMBER_MAX;
+use crate::types::{GroupId, LogIndex, NodeId, Term, Ticket};
 
 /// The most warnings that wait for a caller.
 const WARNINGS_MAX: usize = 64;
@@ -111,8 +117,6 @@ pub enum CopyProblem {
 /// Why a copy must begin again.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum RestartReason {
-    /// The sender no longer leads.
-    LeaderChanged,
     /// The member has made no progress for long.
     NoProgress,
     /// The member has refused a chunk, or has lost what it had received.
@@ -146,7 +150,6 @@ impl fmt::Display for CopyProblem {
 impl fmt::Display for RestartReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            RestartReason::LeaderChanged => "this node no longer leads the group",
             RestartReason::NoProgress => "the member has made no progress for too long",
             RestartReason::Refused => "the member has refused or lost a part of it; its disk may be full",
             RestartReason::TooSlow => "the member is slower than the writes",
@@ -158,14 +161,66 @@ impl fmt::Display for RestartReason {
     }
 }
 
+/// The place in a snapshot at which a chunk begins. The default is the start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct ChunkStart {
+    pub(crate) chunk: u64,
+    /// The last key of the chunks before it, without its generation.
+    pub(crate) after_key: Bytes,
+}
+
+/// A message between the replicas of a group about their copies.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub struct CopyMessage {
+    pub(crate) group: GroupId,
+    pub(crate) body: CopyBody,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum CopyBody {
+    /// All copies of the leader of this term.
+    Sending { term: Term, copies: Vec<SentCopy> },
+    /// Answers a chunk of this transfer: the receiver has the same snapshot up to another place. It has counted
+    /// these bytes since its own start.
+    Staged { transfer: u64, start: ChunkStart, bytes: u64 },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct SentCopy {
+    pub to: NodeId,
+    /// The receiver needs the entries after this one.
+    pub after: LogIndex,
+    /// It also needs the snapshot at that entry.
+    pub has_snapshot: bool,
+}
+
+codec! { struct NodeId { 0 } }
+codec! { struct ChunkStart { chunk, after_key } }
+codec! { struct SentCopy { to, after, has_snapshot } }
+codec! { enum CopyBody { 0: Sending { term, copies }, 1: Staged { transfer, start, bytes } } }
+
+impl CopyMessage {
+    pub(crate) fn decode(group: GroupId, bytes: Bytes) -> Result<CopyMessage, DecodeError> {
+        let body = CopyBody::from_bytes(bytes)?;
+        let is_possible = match &body {
+            CopyBody::Sending { copies, .. } => copies.len() <= MEMBERS_MAX,
+            CopyBody::Staged { start, bytes, .. } => {
+                start.chunk.max(*bytes) < NUMBER_MAX && start.after_key.len() <= SUFFIX_BYTES_MAX
+            }
+        };
+        if is_possible { Ok(CopyMessage { group, body }) } else { Err(DecodeError("a copy that no group has")) }
+    }
+}
+
 /// The outputs of a shard's copies, until the end of the turn.
 #[derive(Default)]
 pub(crate) struct CopyOutputs {
-    /// Whether the caller performs `jobs` and `rewinds`. Otherwise there are none.
+    /// Whether the caller performs `jobs` and `seeks`, and sends `messages`. Otherwise there are none.
     pub has_spool: bool,
     pub jobs: Vec<SpoolJob>,
     /// Open snapshots, and the chunks at which they continue.
-    pub rewinds: Vec<(Ticket, u64)>,
+    pub seeks: Vec<(Ticket, ChunkStart)>,
+    pub messages: Vec<(NodeId, CopyMessage)>,
     pub warnings: Vec<CopyWarning>,
 }
 

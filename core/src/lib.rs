@@ -104,13 +104,16 @@ pub use types::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::archive::loader::{Load, Loader};
+    pub use crate::archive::unfinished_buckets::random_unfinished_names;
     pub use crate::codec::Variants;
     pub use crate::collection::parts::Parts;
     pub use crate::copies::{
-        CopyProblem, CopyStage, CopyStatus, CopyWarning, RestartReason, SpoolBlock, SpoolDone, SpoolJob,
+        ChunkStart, CopyMessage, CopyProblem, CopyStage, CopyStatus, CopyWarning, RestartReason, SpoolBlock, SpoolDone,
+        SpoolJob,
     };
     pub use crate::input::Input;
     pub use crate::knobs::Knob;
+    pub use crate::machine::keys::{is_history, is_read_before_format, numbered_prefix};
     #[cfg(feature = "mutations")]
     pub use crate::mutation::switch::set_mutation;
     pub use crate::operation::typed::{

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::copies::ChunkStart;
 use crate::copies::{CopyWarning, SpoolJob};
 use crate::disk_space::{DiskSpace, DiskSpaceLevel};
 use crate::error::Error;
@@ -180,9 +181,9 @@ pub trait Effects {
     /// Completed by [`Inbox::spool_done`](crate::Inbox::spool_done).
     fn spool(&mut self, job: SpoolJob);
 
-    /// Lets an open snapshot continue at an earlier chunk, before its next storage job. None of its
+    /// Lets an open snapshot continue at another chunk, before its next storage job. None of its
     /// jobs is under way. Only a shard with a spool asks for this.
-    fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64);
+    fn seek_snapshot(&mut self, ticket: Ticket, start: ChunkStart);
 
     /// Writes a warning to the node's log.
     fn warn_of_copy(&mut self, warning: CopyWarning);

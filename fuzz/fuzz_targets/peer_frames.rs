@@ -145,9 +145,7 @@ fn arrive(cluster: &mut Cluster, (from, to): (u64, u64), format: u8, envelopes: 
     let mut notices = Vec::new();
     let Ok(read) = FrameReader::of(format).read_with_notices(Bytes::from(bytes), &mut notices) else { return };
     for notice in notices {
-        if let Notice::Task(message) = notice {
-            cluster.node(to).inbox(0).task_message(NodeId(from), message);
-        }
+        cluster.node(to).inbox(0).notice(NodeId(from), notice);
     }
     for envelope in read.expect("the first frame of its link") {
         cluster.node(to).inbox(0).push(Input::Message(NodeId(from), envelope));

@@ -52,6 +52,9 @@ def joined(scene):
     service.cluster.Remove(service.messages.RemoveRequest(id=1))
     first.process.wait(timeout=WITHIN_S)
     wait_for(lambda: len(members(service)) == 1, "n1 has left")
+    # Within five seconds, the engine learns that it may store large values apart from their keys.
+    time.sleep(6)
+    until_answered(lambda: service.put("fruits", b"apart", b"drey " * 2_000, WITHIN_S), WITHIN_S, "n2 is alone")
     # Writes until the store has tables and the oldest log segment is released. Zeros take no space
     # in the archive.
     for _ in range(OVERWRITES):

@@ -15,7 +15,17 @@ pub fn unfinished_names(bucket: &BucketName, groups: u32) -> impl Iterator<Item 
     names_from(1, bucket, groups)
 }
 
-/// Returns the name under which an import stages a new copy. No restore counts so far, and long names with the same
+/// Like [`unfinished_names`], from a random number on, which lies above those of imports. Writes name their bucket, so
+/// a restore whose bucket was dropped must not find that of a later restore under the same name.
+pub fn random_unfinished_names(
+    bucket: &BucketName,
+    groups: u32,
+    random: u64,
+) -> impl Iterator<Item = BucketName> + use<> {
+    names_from(10_000_000 + (random % 4_000_000_000) as u32, bucket, groups)
+}
+
+/// Returns the name under which an import stages a new copy. No restore uses such a number, and long names with the same
 /// beginning get different numbers.
 pub fn staged_name(bucket: &BucketName, groups: u32) -> BucketName {
     let first = 1_000_000 + xxh3_64(bucket.as_bytes()) % 1_000_000;

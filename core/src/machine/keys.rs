@@ -210,12 +210,29 @@ pub(crate) fn generation_of(key: &[u8]) -> Option<u32> {
 }
 
 /// Returns the part of a key of a state up to its data version or its history, if it has one.
-pub(super) fn numbered_prefix(key: &[u8]) -> Option<&[u8]> {
+#[doc(hidden)]
+pub fn numbered_prefix(key: &[u8]) -> Option<&[u8]> {
     let (_, rest) = take_number(key.strip_prefix(&[STATE])?)?;
     let (kind, rest) = take_number(rest)?.1.split_first()?;
     let (_, rest) = take_number(rest)?;
     let is_numbered = [KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_REPLACED, KIND_LEASES, KIND_HEAP].contains(kind);
     is_numbered.then(|| &key[..key.len() - rest.len()])
+}
+
+/// Returns whether a key is that of a history's changes or replaced values. Each is written once, and seldom read.
+#[doc(hidden)]
+#[inline]
+pub fn is_history(key: &[u8]) -> bool {
+    let behind_number = |at: usize| Some(at + 1 + usize::from(*key.get(at)?));
+    let kind = behind_number(1).and_then(behind_number).and_then(|at| key.get(at));
+    key.first() == Some(&STATE) && matches!(kind, Some(&(KIND_CHANGES | KIND_REPLACED)))
+}
+
+/// Returns whether a start may read a key before it knows the format of the cluster. These are the first keys of a
+/// store: the meta records, and the state of the system group.
+#[doc(hidden)]
+pub fn is_read_before_format(key: &[u8]) -> bool {
+    matches!(key, [META, ..] | [STATE, 0, ..])
 }
 
 /// The prefix of one generation of a group's state.
@@ -446,6 +463,7 @@ mod tests {
             prop_assert_eq!(within(group_range(GroupId(groups[1]))), groups[0] == groups[1]);
             prop_assert_eq!(within(keys[1].0.range()), keys[0].0 == keys[1].0);
             prop_assert_eq!(within(keys[1].1.range(&KeyRange::default())), keys[0].1 == keys[1].1);
+            prop_assert!(!is_history(&store_key) && is_history(&keys[0].0.replaced(Version(created[0])).key(&key)));
             prop_assert_eq!(generation_of(&store_key), Some(generations[0]));
         }
     }

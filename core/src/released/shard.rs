@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::convert::{Convert, mirror};
 use super::{Command, Envelope, ReadOp, Reply, StorageDone, StorageJob};
 use crate::config::LiveSettings;
+use crate::copies::ChunkStart;
 use crate::copies::{CopyWarning, SpoolJob};
 use crate::disk_space::DiskSpace;
 use crate::error::Error;
@@ -203,10 +204,10 @@ pub trait Effects {
     #[doc(hidden)]
     fn spool(&mut self, _: SpoolJob) {}
 
-    /// Lets an open snapshot continue at an earlier chunk, before its next storage job. None of its
+    /// Lets an open snapshot continue at another chunk, before its next storage job. None of its
     /// jobs is under way. Only a shard with a spool asks for this.
     #[doc(hidden)]
-    fn rewind_snapshot(&mut self, _: Ticket, _chunk: u64) {}
+    fn seek_snapshot(&mut self, _: Ticket, _: ChunkStart) {}
 
     /// Writes a warning to the node's log.
     #[doc(hidden)]
@@ -245,8 +246,8 @@ impl<E: Effects> typed::Effects for Releasing<'_, E> {
         self.0.spool(job);
     }
 
-    fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
-        self.0.rewind_snapshot(ticket, chunk);
+    fn seek_snapshot(&mut self, ticket: Ticket, start: ChunkStart) {
+        self.0.seek_snapshot(ticket, start);
     }
 
     fn warn_of_copy(&mut self, warning: CopyWarning) {

@@ -73,20 +73,20 @@ impl StoreProgress {
 impl Replica {
     /// Passes the committed entries of this turn on to the store.
     pub(super) fn apply(&mut self, turn: &mut Turn) {
-        if self.store.to_apply.is_empty() {
-            return;
-        }
-        let group = self.group;
         let mut entries = std::mem::take(&mut self.store.to_apply);
-        // A scrub hashes the state as of one entry, so it takes place between two jobs.
-        let Some((last, part)) = self.scrub.take_part_due_among(&entries) else {
-            return turn.out.push(Output::Storage(StorageJob::Apply { group, entries }));
-        };
-        let rest = entries.split_off(last + 1);
-        turn.out.push(Output::Storage(StorageJob::Apply { group, entries }));
-        self.read_scrubbed_part(part, turn);
-        if !rest.is_empty() {
-            turn.out.push(Output::Storage(StorageJob::Apply { group, entries: rest }));
+        let mut part = self.scrub.take_part_due_among(&entries);
+        // A scrub and a snapshot read the state as of one entry, so they begin between two jobs.
+        while !entries.is_empty() {
+            let stop = part.iter().map(|part| part.index).chain(self.next_awaited_view()).min();
+            let count = stop.map_or(entries.len(), |stop| entries.partition_point(|entry| entry.index <= stop).max(1));
+            let handed = entries[count - 1].index;
+            let rest = entries.split_off(count);
+            turn.out.push(Output::Storage(StorageJob::Apply { group: self.group, entries }));
+            if let Some(part) = part.take_if(|part| part.index == handed) {
+                self.read_scrubbed_part(part, turn);
+            }
+            self.open_awaited_views(handed, turn);
+            entries = rest;
         }
     }
 

@@ -145,6 +145,7 @@ impl Replica {
         self.apply(turn);
         self.serve_reads(turn);
         self.continue_snapshots(turn);
+        self.report_copies(turn);
         self.check_pace_of_copies(turn);
         if !self.snapshots.is_install_running() {
             self.purge.start_if_due(self.group, turn.out);

@@ -70,7 +70,7 @@ impl Replica {
             self.proposals.lose_leadership(until_ms, turn.answers);
             self.clock.stand_down();
             self.scrub.stand_down();
-            self.abort_snapshots(turn);
+            self.suspend_copies(turn);
         }
         if let Some(term) = led_term {
             turn.out.push(Output::Report(Event::BecameLeader(self.group, term)));

@@ -95,6 +95,7 @@ impl Replica {
         if part.term != self.raft.term() {
             return;
         }
+        self.scrub.note_next(digest.next.clone());
         if part.leader == self.node {
             self.scrub.read(index, digest.bytes, digest.next);
             self.scrub.answered(self.node, index, digest.hash);

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use crate::copies::ChunkStart;
 use crate::machine::entry::{is_long, is_piece};
 use crate::mutation::ExtraMutation;
 use crate::storage_jobs::Preparation;
@@ -31,7 +32,7 @@ pub enum StorageRequest {
     /// Prepares an entry. It gets no answer.
     Prepare(Preparation),
     /// Lets an open snapshot continue at this chunk. It gets no answer.
-    Rewind(Ticket, u64),
+    Seek(Ticket, ChunkStart),
 }
 
 /// The state machine that orders them.
@@ -121,7 +122,7 @@ impl StorageRequest {
             StorageRequest::Job(StorageJob::Persist) => !ExtraMutation::PersistWaitsForLongJob.is_on(),
             StorageRequest::Job(job) => job.can_run_in_pause() && !self.has_entry(is_long),
             StorageRequest::Publish => true,
-            StorageRequest::LongJob(_) | StorageRequest::Prepare(_) | StorageRequest::Rewind(..) => false,
+            StorageRequest::LongJob(_) | StorageRequest::Prepare(_) | StorageRequest::Seek(..) => false,
         }
     }
 

@@ -1,13 +1,14 @@
 //! A shard's side of [copies](crate::copies): the results of the spool, the share of the rate, and
 //! the status.
 
-use crate::copies::{CopyStatus, SpoolDone, SpoolJob};
+use crate::copies::{CopyMessage, CopyStatus, SpoolDone, SpoolJob};
 use crate::output::{Effects, Output};
 use crate::shard::Shard;
-use crate::types::Tick;
+use crate::types::{NodeId, Tick};
+use crate::wire::Notice;
 
 impl Shard {
-    /// Declares that the caller performs [`Effects::spool`] and [`Effects::rewind_snapshot`].
+    /// Declares that the caller performs [`Effects::spool`] and [`Effects::seek_snapshot`].
     #[doc(hidden)]
     pub fn enable_spool(&mut self) {
         self.transfers.outputs.has_spool = true;
@@ -49,9 +50,22 @@ impl Shard {
         }
     }
 
+    pub(super) fn copy_message(&mut self, now: Tick, from: NodeId, message: CopyMessage, out: &mut Vec<Output>) {
+        if self.failed.is_some() {
+            return;
+        }
+        let (replicas, mut turn) = self.replicas_and_turn(now, out);
+        if let Some(replica) = replicas.get_mut(&message.group) {
+            replica.receive_about_copies(from, message.body, &mut turn);
+        }
+    }
+
     /// Has the outputs of the copies performed, before the storage jobs of the same turn.
     pub(super) fn perform_copy_outputs(&mut self, effects: &mut impl Effects) {
-        self.transfers.outputs.rewinds.drain(..).for_each(|(ticket, chunk)| effects.rewind_snapshot(ticket, chunk));
+        self.transfers.outputs.seeks.drain(..).for_each(|(ticket, start)| effects.seek_snapshot(ticket, start));
+        for (peer, message) in self.transfers.outputs.messages.drain(..) {
+            effects.send_notice(peer, Notice::Copy(message));
+        }
         self.transfers.outputs.jobs.drain(..).for_each(|job| effects.spool(job));
         self.transfers.outputs.warnings.drain(..).for_each(|warning| effects.warn_of_copy(warning));
     }

@@ -119,8 +119,15 @@ pub fn start_shard<S: Store>(
     }
     let mut worker =
         StorageWorker::new(store, machines, log.next_epoch).with_changes_bytes_max(config.changes_bytes_max);
+    worker.tell_format();
     recovered.staged = worker.find_staged()?;
-    Ok((Shard::recover(config, seed, now, recovered)?, worker))
+    let mut shard = Shard::recover(config, seed, now, recovered)?;
+    for (group, key) in worker.last_staged_keys() {
+        if let Some(replica) = shard.replicas.get_mut(&group) {
+            replica.note_last_staged_key(key);
+        }
+    }
+    Ok((shard, worker))
 }
 
 impl Shard {

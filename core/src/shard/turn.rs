@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use crate::copies::SpoolDone;
+use crate::copies::{CopyMessage, SpoolDone};
 use crate::error::Error;
 use crate::executor::{FinishedRound, Message, Task};
 use crate::input::Input;
@@ -22,6 +22,7 @@ pub struct Inbox {
     inputs: VecDeque<Input>,
     of_tasks: Vec<TaskInput>,
     of_spool: Vec<SpoolDone>,
+    of_copies: Vec<(NodeId, CopyMessage)>,
     requests: usize,
 }
 
@@ -52,6 +53,17 @@ impl Inbox {
         self.of_tasks.push(TaskInput::Message(from, message));
     }
 
+    /// Adds a peer's notice. Returns it if it is for the program around the shard.
+    #[doc(hidden)]
+    pub fn notice(&mut self, from: NodeId, notice: Notice) -> Option<Notice> {
+        match notice {
+            Notice::Task(message) => self.task_message(from, message),
+            Notice::Copy(message) => self.of_copies.push((from, message)),
+            other => return Some(other),
+        }
+        None
+    }
+
     /// Adds the result of [`Effects::run_round`].
     pub fn round_finished(&mut self, round: FinishedRound) {
         self.of_tasks.push(TaskInput::Finished(Box::new(round)));
@@ -78,7 +90,7 @@ impl Inbox {
 
     /// Returns whether there are no inputs.
     pub fn is_empty(&self) -> bool {
-        self.inputs.is_empty() && self.of_tasks.is_empty() && self.of_spool.is_empty()
+        self.inputs.is_empty() && self.of_tasks.is_empty() && self.of_spool.is_empty() && self.of_copies.is_empty()
     }
 }
 
@@ -92,6 +104,9 @@ pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Outpu
     }
     for done in inbox.of_spool.drain(..) {
         shard.spool_done(now, done, out);
+    }
+    for (from, message) in inbox.of_copies.drain(..) {
+        shard.copy_message(now, from, message, out);
     }
     if !is_on(Mutation::InboxCountsOn) {
         inbox.requests = 0;

@@ -5,6 +5,7 @@ use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
 
+use crate::copies::ChunkStart;
 use crate::storage_jobs::StorageWorker;
 use crate::storage_jobs::job::{StorageDone, StorageJob};
 use crate::store::{Store, StoreError};
@@ -40,11 +41,11 @@ impl<S: Store> StorageWorker<S> {
         }
     }
 
-    /// Performs [`Effects::rewind_snapshot`](crate::Effects::rewind_snapshot).
+    /// Performs [`Effects::seek_snapshot`](crate::Effects::seek_snapshot).
     #[doc(hidden)]
-    pub fn rewind_snapshot(&self, ticket: Ticket, chunk: u64) {
+    pub fn seek_snapshot(&self, ticket: Ticket, start: ChunkStart) {
         if let Some(snapshot) = self.snapshots.get(&ticket) {
-            snapshot.lock().unwrap_or_else(PoisonError::into_inner).rewind(chunk);
+            snapshot.lock().unwrap_or_else(PoisonError::into_inner).seek(&start);
         }
     }
 

@@ -112,6 +112,12 @@ pub(crate) fn is_chunk_of(data: Bytes, group: GroupId, meta: &SnapshotMeta, numb
         .is_ok_and(|head| head == ChunkHeader { group, applied: meta.index, term: meta.term, number, last })
 }
 
+/// Returns the key of a chunk's last record. The checksum is checked when the chunk is staged.
+pub(crate) fn last_key_in_chunk(data: &Bytes) -> Option<Bytes> {
+    let mut chunk = Chunk::of_body(data.slice(..data.len().checked_sub(4)?)).ok()?;
+    std::iter::from_fn(|| chunk.record().ok()?).last().map(|(key, _)| Bytes::copy_from_slice(&key))
+}
+
 /// Returns the version of a bucket in a snapshot, or a higher one. Histories are the first records.
 pub(crate) fn version_in_first_chunk(data: Bytes, bucket: &BucketName) -> Result<Version, DecodeError> {
     let mut chunk = Chunk::decode(data)?;
@@ -146,6 +152,10 @@ impl Chunk {
         if crc32c::crc32c(&body).to_le_bytes() != data[body_len..] {
             return Err(DecodeError("the chunk's checksum is wrong"));
         }
+        Chunk::of_body(body)
+    }
+
+    fn of_body(body: Bytes) -> Result<Chunk, DecodeError> {
         let mut input = Cursor::new(body);
         let head = ChunkHeader::read(&mut input)?;
         let mut meta = None;

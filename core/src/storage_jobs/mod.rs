@@ -41,11 +41,12 @@ mod worker;
 use bytes::Bytes;
 
 pub use background::BackgroundRead;
-pub(crate) use chunk::{RECORD_VALUE_BYTES_MAX, is_chunk_of, stamp_in_first_chunk, version_in_first_chunk};
+pub(crate) use chunk::{
+    RECORD_VALUE_BYTES_MAX, is_chunk_of, last_key_in_chunk, stamp_in_first_chunk, version_in_first_chunk,
+};
 pub use divergent_data::{DivergentData, visit_divergent_data};
 pub use preparation::Preparation;
 pub use reader::{FinishedRead, Reader, SlowRead};
-pub(crate) use snapshot_reader::CHUNKS_PER_MARK;
 pub use view::StateView;
 pub use worker::StorageWorker;
 

@@ -5,6 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::copies::ChunkStart;
 use crate::machine::keys::{Generation, StoreRange};
 use crate::machine::{Machine, Meta};
 use crate::mutation::{Mutation, is_on};
@@ -13,10 +14,6 @@ use crate::storage_jobs::chunk::ChunkBuilder;
 use crate::storage_jobs::{SnapshotMeta, StorageWorker};
 use crate::store::{Read, Store, StoreError};
 use crate::types::GroupId;
-
-/// A snapshot can be read again from each chunk whose number is a multiple of this. Each such mark
-/// keeps one key in memory.
-pub(crate) const CHUNKS_PER_MARK: u64 = 32;
 
 /// A snapshot that is being sent.
 pub(super) struct SnapshotReader<V> {
@@ -28,11 +25,10 @@ pub(super) struct SnapshotReader<V> {
     chunk: u64,
     /// Where that chunk begins.
     next: Position,
-    marks: Vec<Position>,
 }
 
 /// The number of a range, and the first unread key in it. None: its start.
-#[derive(Clone, Default)]
+#[derive(Default)]
 struct Position {
     range: usize,
     key: Option<Vec<u8>>,
@@ -56,24 +52,15 @@ impl<V: Read> SnapshotReader<V> {
             ranges.pop();
         }
         let meta = machine.meta().clone();
-        SnapshotReader {
-            view,
-            group: machine.group(),
-            meta,
-            ranges,
-            chunk: 0,
-            next: Position::default(),
-            marks: Vec::new(),
-        }
+        SnapshotReader { view, group: machine.group(), meta, ranges, chunk: 0, next: Position::default() }
     }
 
-    /// Goes back to a chunk that was read before, and has a mark.
-    pub(super) fn rewind(&mut self, chunk: u64) {
-        assert!(chunk.is_multiple_of(CHUNKS_PER_MARK) && chunk < self.chunk, "only a mark can be returned to");
-        let mark = (chunk / CHUNKS_PER_MARK) as usize;
-        self.next = self.marks[mark].clone();
-        self.marks.truncate(mark);
-        self.chunk = chunk;
+    /// Continues at another place, which may be the end of a chunk that another replica has read.
+    pub(super) fn seek(&mut self, start: &ChunkStart) {
+        let key = [&Generation::new(self.group, self.meta.generation).key(&start.after_key)[..], &[0]].concat();
+        let range = self.ranges.iter().take_while(|(_, end)| *end <= key).count();
+        self.next = Position { range, key: self.ranges.get(range).map(|(first, _)| key.max(first.clone())) };
+        self.chunk = start.chunk;
     }
 
     pub(super) fn meta(&self) -> SnapshotMeta {
@@ -84,9 +71,6 @@ impl<V: Read> SnapshotReader<V> {
     /// least one record if any are left.
     pub(super) fn read(&mut self, bytes_max: usize) -> Result<(Bytes, bool), StoreError> {
         let mut chunk = ChunkBuilder::new(self.group, &self.meta, self.chunk, bytes_max);
-        if self.chunk.is_multiple_of(CHUNKS_PER_MARK) {
-            self.marks.push(self.next.clone());
-        }
         self.chunk += 1;
         let mut records = 0;
         let generation = Generation::new(self.group, self.meta.generation);

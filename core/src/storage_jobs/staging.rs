@@ -177,6 +177,10 @@ impl Staging {
         self.generation
     }
 
+    pub(super) fn last_key(&self) -> &Bytes {
+        &self.last_key
+    }
+
     /// Returns a bucket that was received.
     pub(super) fn received_bucket(&self, name: &BucketName) -> Option<&Bucket> {
         self.buckets.get(name)

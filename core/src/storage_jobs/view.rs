@@ -33,7 +33,7 @@ impl StateView {
         let mut keys = self.catalog(group).map(|catalog| catalog.keys_read_by(commands)).unwrap_or_default();
         keys.sort_unstable();
         keys.dedup();
-        keys.retain(|key| self.store.get_from_memory(key).is_none());
+        keys.retain(|key| !self.store.is_in_memory(key));
         keys
     }
 

@@ -16,6 +16,7 @@ use crate::knobs::Knob;
 use crate::machine::{BucketBounds, Machine, MemoryBounds, Meta, TypedReplies as Replies, keys};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
+use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
 use crate::storage_jobs::changes_budget::ChangesBudget;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
@@ -124,7 +125,17 @@ impl<S: Store> StorageWorker<S> {
         self.machines.values_mut().for_each(Machine::forget_prepared);
         self.changes_budget.grow_older();
         self.changes_budget.shrink(&mut self.machines);
-        self.guarded(|worker| worker.store.maintain())
+        self.guarded(|worker| {
+            worker.tell_format();
+            worker.store.maintain()
+        })
+    }
+
+    /// Tells the store the format of the cluster, if this shard has the system group.
+    pub(crate) fn tell_format(&mut self) {
+        if let Some(members) = self.machines.get(&SYSTEM_GROUP).and_then(Machine::members) {
+            self.store.note_format(members.format());
+        }
     }
 
     /// Closes the views of abandoned scans, which keep the space of old data. A read does so, too.
@@ -190,6 +201,11 @@ impl<S: Store> StorageWorker<S> {
             }
         }
         Ok(found)
+    }
+
+    /// Returns the last key of each snapshot that is being received.
+    pub(crate) fn last_staged_keys(&self) -> impl Iterator<Item = (GroupId, Bytes)> {
+        self.staging.iter().map(|(group, staging)| (*group, staging.last_key().clone()))
     }
 
     /// Resets a group to an empty state, durably. For a start after an interrupted installation of
@@ -292,6 +308,9 @@ impl<S: Store> StorageWorker<S> {
             self.changes_budget.make_room_for(machine.recent_changes().bytes().saturating_sub(before.changes_bytes));
         }
         self.changes_budget.shrink(&mut self.machines);
+        if members.is_some() {
+            self.tell_format();
+        }
         Ok(StorageDone::Applied { group, index, replies, watched, purge, bounds, clock, members, long_work })
     }
 

@@ -83,6 +83,12 @@ pub trait Read {
     fn get_from_memory(&self, _key: &[u8]) -> Option<Option<Bytes>> {
         None
     }
+
+    /// Returns whether [`Read::get_from_memory`] knows a key. This does not count as reading its value.
+    #[doc(hidden)]
+    fn is_in_memory(&self, key: &[u8]) -> bool {
+        self.get_from_memory(key).is_some()
+    }
 }
 
 /// The visitor of [`Read::scan_borrowed`].
@@ -135,6 +141,11 @@ pub trait Store: Read + Send + 'static {
     fn is_persisting(&mut self) -> Result<bool, StoreError> {
         Ok(false)
     }
+
+    /// Tells the engine that the batches so far have stored this format of the cluster. Once they are durable, it may
+    /// write files that programs for earlier formats cannot read. Its owner repeats this every few seconds.
+    #[doc(hidden)]
+    fn note_format(&mut self, _format: u16) {}
 
     /// Lets the engine do work that is due by time. Its owner calls this every few seconds.
     fn maintain(&mut self) -> Result<(), StoreError> {

@@ -64,6 +64,7 @@ pub(super) fn since(kind: u8) -> u16 {
         SCRUB | SCRUBBED | DIFFERS => 4,
         READ => 5,
         fragments::KIND => FORMAT_WITH_BOUNDS,
+        super::notice::COPY => FORMAT_WITH_FORKS,
         _ if Notice::has_kind(kind) => FORMAT_WITH_TASKS,
         _ => FORMAT_OLDEST,
     }

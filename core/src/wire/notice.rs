@@ -1,4 +1,4 @@
-//! The messages between nodes that are not for their replicas. In a frame, a notice has the header
+//! The messages between nodes that are no envelopes. In a frame, a notice has the header
 //! of an envelope.
 //!
 //! ```text
@@ -6,11 +6,13 @@
 //! 33  a question: number u64 | any bytes
 //! 34  an answer: the same
 //! 36  the progress of backups: see `shipping::progress`. 35 is a fragment
+//! 37  about copies, since format 18: see `copies`
 //! ```
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Cursor, DecodeError};
+use crate::codec::{Codec, Cursor, DecodeError};
+use crate::copies::CopyMessage;
 use crate::executor::Message;
 use crate::placement::SYSTEM_GROUP;
 use crate::types::GroupId;
@@ -19,8 +21,9 @@ const TASK: u8 = 32;
 const QUESTION: u8 = 33;
 const ANSWER: u8 = 34;
 const SHIPPED: u8 = 36;
+pub(super) const COPY: u8 = 37;
 
-/// A message between nodes that is not for their replicas.
+/// A message between nodes that is no envelope.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Notice {
@@ -33,6 +36,9 @@ pub enum Notice {
     /// How far the sender has shipped the groups that it leads.
     #[doc(hidden)]
     Shipped(Bytes),
+    /// For [`Inbox::notice`](crate::Inbox::notice).
+    #[doc(hidden)]
+    Copy(CopyMessage),
 }
 
 impl Notice {
@@ -42,7 +48,7 @@ impl Notice {
     }
 
     pub(super) fn has_kind(kind: u8) -> bool {
-        matches!(kind, TASK..=ANSWER | SHIPPED)
+        matches!(kind, TASK..=ANSWER | SHIPPED | COPY)
     }
 
     pub(super) fn group_and_kind(&self) -> (GroupId, u8) {
@@ -51,6 +57,7 @@ impl Notice {
             Notice::Question(..) => (SYSTEM_GROUP, QUESTION),
             Notice::Answer(..) => (SYSTEM_GROUP, ANSWER),
             Notice::Shipped(_) => (SYSTEM_GROUP, SHIPPED),
+            Notice::Copy(message) => (message.group, COPY),
         }
     }
 
@@ -58,6 +65,7 @@ impl Notice {
         match self {
             Notice::Task(message) => message.encode(out),
             Notice::Shipped(bytes) => out.put_slice(bytes),
+            Notice::Copy(message) => message.body.put(out),
             Notice::Question(number, bytes) | Notice::Answer(number, bytes) => {
                 out.put_u64_le(*number);
                 out.put_slice(bytes);
@@ -68,6 +76,9 @@ impl Notice {
     pub(super) fn decode(group: GroupId, kind: u8, bytes: Bytes) -> Result<Notice, DecodeError> {
         if kind == TASK {
             return Message::decode(group, bytes).map(Notice::Task);
+        }
+        if kind == COPY {
+            return CopyMessage::decode(group, bytes).map(Notice::Copy);
         }
         if kind == SHIPPED {
             return Ok(Notice::Shipped(bytes));

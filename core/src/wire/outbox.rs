@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 
-use super::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_TASKS};
+use super::format::FORMAT_WITH_BOUNDS;
 use super::fragments::{self, ChunkName, Fragmenter};
 use super::read::READ_BYTES_MAX;
 use super::{Notice, body, frame};
@@ -152,7 +152,7 @@ impl Outbox {
             return Err(SendError::Full);
         }
         let is_large = matches!(notice, Notice::Task(message) if message.reply_bytes() > TASK_BYTES_MAX);
-        self.open_frame(FORMAT_WITH_TASKS, !self.has_notices || is_large)?;
+        self.open_frame(super::body::since(notice.group_and_kind().1), !self.has_notices || is_large)?;
         self.has_notices = true;
         let start = self.bytes.len();
         frame::encode_notice(notice, &mut self.bytes);

@@ -328,9 +328,7 @@ impl Cluster {
                         self.network.send((id, to), shard, &envelopes);
                     }
                 }
-                Seen::SentTaskMessage { shard, to, message } => {
-                    self.network.send_task_message((id, to), shard, message)
-                }
+                Seen::SentNotice { shard, to, message } => self.network.send_notice((id, to), shard, message),
                 Seen::Round(line) => self.trace.line(format!("{id} {line}")),
                 Seen::Output(output) => match *output {
                     Output::Reply(request, answer) => self.trace.answer(id, request, &answer),

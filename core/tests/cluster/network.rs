@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use drey_core::executor::Message;
+use drey_core::wire::Notice;
 use drey_core::wire::{Envelope, frame};
 
 /// The sender and the receiver.
@@ -15,8 +15,8 @@ pub(crate) type Pair = (u64, u64);
 pub(crate) struct Frame {
     pub shard: u32,
     pub bytes: Bytes,
-    /// A message about a task. Only core's outbox can encode one, so here it travels beside the bytes.
-    pub task_message: Option<Message>,
+    /// Only core's outbox can encode a notice, so here it travels beside the bytes.
+    pub notice: Option<Notice>,
 }
 
 /// The queues of all directions.
@@ -54,11 +54,11 @@ impl Network {
         self.push(pair, shard, envelopes, None);
     }
 
-    pub(crate) fn send_task_message(&mut self, pair: Pair, shard: u32, message: Message) {
+    pub(crate) fn send_notice(&mut self, pair: Pair, shard: u32, message: Notice) {
         self.push(pair, shard, &[], Some(message));
     }
 
-    fn push(&mut self, pair: Pair, shard: u32, envelopes: &[Envelope], task_message: Option<Message>) {
+    fn push(&mut self, pair: Pair, shard: u32, envelopes: &[Envelope], notice: Option<Notice>) {
         if self.blocked.contains(&pair) || self.cut.contains(&pair) {
             return;
         }
@@ -67,7 +67,7 @@ impl Network {
         let link = self.links.get(&pair).copied().unwrap_or_default();
         let mut bytes = Vec::new();
         frame::encode(link, *sequence, envelopes, &mut bytes);
-        self.queues.entry(pair).or_default().push_back(Frame { shard, bytes: bytes.into(), task_message });
+        self.queues.entry(pair).or_default().push_back(Frame { shard, bytes: bytes.into(), notice });
     }
 
     /// Takes the frames in transit, in the order of the nodes, except for held directions. With

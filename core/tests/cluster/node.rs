@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
-use drey_core::executor::{FinishedRound, Message, Round};
+use drey_core::executor::{FinishedRound, Round};
+use drey_core::internal::ChunkStart;
 use drey_core::internal::{self, CopyStatus, CopyWarning, SpoolBlock, SpoolDone, SpoolJob};
 use drey_core::log::{SegmentId, rewrite};
 use drey_core::machine::Machine;
@@ -113,10 +114,10 @@ pub(crate) enum Seen {
         to: u64,
         envelopes: Vec<Envelope>,
     },
-    SentTaskMessage {
+    SentNotice {
         shard: u32,
         to: u64,
-        message: Message,
+        message: Notice,
     },
     /// A line for the trace about a round.
     Round(String),
@@ -130,9 +131,9 @@ pub(crate) enum Seen {
 struct Performed {
     outputs: Vec<Output>,
     spool_jobs: Vec<SpoolJob>,
-    rewinds: Vec<(Ticket, u64)>,
+    seeks: Vec<(Ticket, ChunkStart)>,
     warnings: Vec<CopyWarning>,
-    task_messages: Vec<(NodeId, Message)>,
+    notices: Vec<(NodeId, Notice)>,
     rounds: Vec<Round>,
 }
 
@@ -142,8 +143,7 @@ impl Effects for Performed {
     }
 
     fn send_notice(&mut self, peer: NodeId, notice: Notice) {
-        let Notice::Task(message) = notice else { panic!("no shard sends this: {notice:?}") };
-        self.task_messages.push((peer, message));
+        self.notices.push((peer, notice));
     }
 
     fn run_round(&mut self, round: Round) {
@@ -154,8 +154,8 @@ impl Effects for Performed {
         self.spool_jobs.push(job);
     }
 
-    fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
-        self.rewinds.push((ticket, chunk));
+    fn seek_snapshot(&mut self, ticket: Ticket, start: ChunkStart) {
+        self.seeks.push((ticket, start));
     }
 
     fn warn_of_copy(&mut self, warning: CopyWarning) {
@@ -344,11 +344,11 @@ impl Node {
             let shard = shard_of(envelope.group, shards).0 as usize;
             running.shards[shard].inbox.push(Input::Message(NodeId(from), envelope.clone()));
         }
-        if let Some(message) = frame.task_message
+        if let Some(message) = frame.notice
             && read.is_some()
         {
             let shard = shard_of(message.group(), shards).0 as usize;
-            running.shards[shard].inbox.task_message(NodeId(from), message);
+            running.shards[shard].inbox.notice(NodeId(from), message);
         }
         read.is_some()
     }
@@ -389,7 +389,7 @@ impl Node {
             }
             let mut performed = Performed::default();
             turn(&mut executor.shard, now, &mut executor.inbox, &mut Vec::new(), &mut performed);
-            performed.rewinds.into_iter().for_each(|(ticket, chunk)| executor.worker.rewind_snapshot(ticket, chunk));
+            performed.seeks.into_iter().for_each(|(ticket, start)| executor.worker.seek_snapshot(ticket, start));
             performed.spool_jobs.into_iter().for_each(|job| executor.run_spool_job(job, self.spool_failing));
             seen.extend(performed.warnings.into_iter().map(Seen::Warning));
             for round in performed.rounds {
@@ -398,8 +398,8 @@ impl Node {
                 seen.extend(lines.into_iter().map(Seen::Round));
             }
             self.perform(number, performed.outputs, &mut seen);
-            for (to, message) in performed.task_messages {
-                seen.push(Seen::SentTaskMessage { shard: number, to: to.0, message });
+            for (to, message) in performed.notices {
+                seen.push(Seen::SentNotice { shard: number, to: to.0, message });
             }
         }
         seen

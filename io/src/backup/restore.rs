@@ -5,12 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
-use drey_core::archive::{
-    ArchivedBucket, Part, Reader, Record, is_unfinished, last_possible_version, unfinished_names,
-};
-use drey_core::internal::Loader;
+use drey_core::archive::{ArchivedBucket, Part, Reader, Record, is_unfinished, last_possible_version};
+use drey_core::internal::{Loader, random_unfinished_names};
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::system::Identities;
@@ -124,8 +123,8 @@ pub(super) fn restore(
     options: &RestoreOptions,
     with: WithIdentities,
 ) -> Result<(Restored, RestoredIdentities), Error> {
-    let selection = Selection::of(&options.buckets)?;
     let mut archive = input.open()?;
+    let selection = Selection::of(&options.buckets)?;
     let (mut names, archived) = read_ahead(&mut archive, |start| check_start(start, &selection))?;
     names.extend(selection.0.values().cloned());
     block_on(async {
@@ -137,7 +136,6 @@ pub(super) fn restore(
             node,
             replace: options.replace,
             checked: names,
-            writes: Writes::default(),
             unfinished: BTreeMap::new(),
             protected: Vec::new(),
             finished: Vec::new(),
@@ -259,7 +257,6 @@ struct Restoration<'a> {
     replace: bool,
     /// The final names that were free, or could be replaced, before the first write.
     checked: Names,
-    writes: Writes,
     /// The buckets that have temporary names, by their final names.
     unfinished: BTreeMap<BucketName, BucketInfo>,
     /// The buckets to protect. A copy under another name is not among them.
@@ -274,7 +271,7 @@ impl Restoration<'_> {
     async fn run(&mut self, archive: &mut Archive, selection: &Selection) -> Result<Restored, Error> {
         let mut found = Names::new();
         let mut keys = 0;
-        while let Some(part) = self.next_part(archive).await? {
+        while let Some(part) = archive.next_part().map_err(unreadable)? {
             let Part::Record(Record::Bucket(bucket)) = part else { continue };
             found.insert(bucket.name.clone());
             let Some(name) = selection.new_name(&bucket.name) else { continue };
@@ -294,16 +291,7 @@ impl Restoration<'_> {
         Ok(Restored { buckets: self.finished.len() as u64, keys })
     }
 
-    async fn next_part(&mut self, archive: &mut Archive) -> Result<Option<Part>, Error> {
-        let part = archive.next_part().map_err(unreadable);
-        if part.is_err() {
-            // A late write could otherwise reach the bucket of the next attempt, which has the same name.
-            drop(self.writes.wait(0).await);
-        }
-        part
-    }
-
-    /// Creates the bucket that begins in the archive, under the first free temporary name.
+    /// Creates the bucket that begins in the archive, under a temporary name.
     async fn create(
         &self,
         archive: &mut Archive,
@@ -327,7 +315,7 @@ impl Restoration<'_> {
             true => BucketOptions::default(),
             false => BucketOptions { default_ttl_ms, max_bytes, if_not_exists: false },
         };
-        for name in unfinished_names(name, self.node.groups()) {
+        for name in random_unfinished_names(name, self.node.groups(), RandomState::new().hash_one(())) {
             let create = || buckets::create_any(self.node, name.clone(), None, options, None);
             match repeat(START_PATIENCE, is_not_applied, create).await {
                 Ok((bucket, _)) => return Ok(bucket),
@@ -343,8 +331,9 @@ impl Restoration<'_> {
     async fn write(&mut self, archive: &mut Archive, name: &BucketName, is_copy: bool) -> Result<u64, Error> {
         let target = &self.unfinished[name];
         let mut loader = Loader::new(target.name.clone(), target.default_ttl_ms.is_some(), is_copy);
+        let mut writes = Writes::default();
         let mut keys = 0;
-        while let Some(part) = self.next_part(archive).await? {
+        while let Some(part) = archive.next_part().map_err(unreadable)? {
             match part {
                 Part::Record(Record::EndOfBucket(_)) => break,
                 Part::Protection if !is_copy => self.protected.push(name.clone()),
@@ -353,21 +342,13 @@ impl Restoration<'_> {
             let load = loader.load(part, runtime::now().wall_ms)?;
             keys += load.keys;
             for command in load.commands {
-                self.writes.begin(self.node, command).await?;
+                writes.begin(self.node, command).await?;
             }
         }
-        self.writes.wait(0).await?;
-        self.note_replayed();
+        writes.wait(0).await?;
+        // The replay of a history gives the bucket another version of its creation.
+        self.unfinished.extend(writes.replayed.map(|bucket| (name.clone(), bucket)));
         Ok(keys)
-    }
-
-    /// The replay of a history gives its bucket another version of its creation.
-    fn note_replayed(&mut self) {
-        if let Some(replayed) = self.writes.replayed.take()
-            && let Some(bucket) = self.unfinished.values_mut().find(|bucket| bucket.name == replayed.name)
-        {
-            *bucket = replayed;
-        }
     }
 
     /// Gives a complete bucket its final name.
@@ -384,10 +365,9 @@ impl Restoration<'_> {
 
     /// Removes the unfinished buckets. Returns the error with what remains.
     async fn undo(&mut self, error: Error) -> Error {
-        self.note_replayed();
         let mut left = Vec::new();
-        for (final_name, BucketInfo { name, created_version, .. }) in &self.unfinished {
-            let drop = || buckets::drop(self.node, name.as_bytes().clone(), None, Some(*created_version));
+        for (final_name, BucketInfo { name, .. }) in &self.unfinished {
+            let drop = || buckets::drop(self.node, name.as_bytes().clone(), None, None);
             // After one failure, the others would most likely take as long.
             let existed = if left.is_empty() { repeat(START_PATIENCE, is_temporary, drop).await.ok() } else { None };
             match existed {

@@ -17,6 +17,15 @@ const SHARD_BYTES: u64 = 384 << 20;
 /// The memory for which a node admits one more client by default.
 const CONNECTION_BYTES: u64 = 512 << 10;
 
+/// The store's caches and buffers grow with the part of a budget above this.
+const BASIC_BYTES: u64 = 768 << 20;
+/// A node without any limit may share its machine. So its store grows as if it had this part of it.
+const UNLIMITED_ONE_IN: u64 = 4;
+/// The log forces a flush before a larger buffer would be full.
+const WRITE_BUFFER_BYTES_MAX: usize = 64 << 20;
+/// The memory for which the store gets one more thread that flushes, and one more that compacts.
+const STORE_THREADS_BYTES: u64 = 512 << 20;
+
 /// The budget that the program has chosen, or 0.
 static CHOSEN: AtomicU64 = AtomicU64::new(0);
 
@@ -50,6 +59,8 @@ pub fn memory_budget() -> u64 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryPlan {
     budget: u64,
+    /// The part of the budget with which the store grows.
+    surplus: u64,
 }
 
 /// How many reads of the disk have the memory to run at once.
@@ -62,12 +73,23 @@ pub(crate) struct RunningReads {
 impl MemoryPlan {
     /// Divides this many bytes.
     pub fn new(budget: u64) -> MemoryPlan {
-        MemoryPlan { budget }
+        MemoryPlan { budget, surplus: budget.saturating_sub(BASIC_BYTES) }
     }
 
     /// Divides the budget of a node that starts now.
     pub fn current() -> MemoryPlan {
-        MemoryPlan::new(memory_budget())
+        match CHOSEN.load(Relaxed) {
+            0 if !system::is_limited() => MemoryPlan::unlimited(system::available()),
+            _ => MemoryPlan::new(memory_budget()),
+        }
+    }
+
+    /// Divides the memory of a machine, if that is known.
+    fn unlimited(machine: Option<u64>) -> MemoryPlan {
+        MemoryPlan {
+            budget: machine.unwrap_or(u64::MAX).max(MEMORY_BUDGET_MIN),
+            surplus: machine.unwrap_or(0).saturating_sub(BASIC_BYTES) / UNLIMITED_ONE_IN,
+        }
     }
 
     /// Returns the whole budget.
@@ -159,7 +181,7 @@ impl MemoryPlan {
     /// Returns the number of tasks that run at once. There are at least two, so that one identity
     /// cannot stop the others.
     pub(crate) fn running_tasks(self) -> usize {
-        (self.budget / 3 / RUNNING_TASK_BYTES).clamp(2, 8) as usize
+        (2 + self.budget.saturating_sub(BASIC_BYTES) / 8 / RUNNING_TASK_BYTES).min(8) as usize
     }
 
     /// Returns the memory of each of them, which is less than usual in a small budget.
@@ -189,20 +211,27 @@ impl MemoryPlan {
 
     /// Returns the options of a store with a handle for each shard, with caches and buffers that fit.
     pub(crate) fn store_options(self, shards: u32) -> LsmOptions {
-        let options = LsmOptions::for_handles(shards);
-        let of_shard = to_usize(self.budget / 32 / u64::from(shards));
+        let basic = self.budget.min(BASIC_BYTES);
+        // One buffer is filled while another is flushed.
+        let buffer_bytes = to_usize(self.budget / 64 / u64::from(shards));
+        let grown_bytes = LsmOptions::default().buffer_bytes.max(to_usize(self.surplus / 64 / u64::from(shards)));
         LsmOptions {
-            // One buffer is filled while another is flushed.
-            buffer_bytes: options.buffer_bytes.min((of_shard / 2).max(1 << 20)),
-            cache_bytes: options.cache_bytes.min(self.budget / 64),
-            value_cache_bytes: options.value_cache_bytes.min(of_shard),
-            ..options
+            buffer_bytes: buffer_bytes.min(grown_bytes).clamp(1 << 20, WRITE_BUFFER_BYTES_MAX),
+            cache_bytes: basic / 64 + self.surplus / 20,
+            value_cache_bytes: to_usize(basic / 32 + self.surplus / 5),
+            ..LsmOptions::default()
         }
+    }
+
+    /// Returns the number of the store's threads that flush, and of those that compact. Even on two cores, a second
+    /// one keeps short work from waiting for long work.
+    pub(crate) fn store_threads(self, cores: usize) -> usize {
+        to_usize(self.budget / STORE_THREADS_BYTES).clamp(1, (cores / 2 + 1).min(8))
     }
 
     /// Returns the options of a B-tree, whose cache takes the place of all these.
     pub(crate) fn btree_options(self) -> BtreeOptions {
-        BtreeOptions { cache_bytes: BtreeOptions::default().cache_bytes.min(to_usize(self.budget / 16)) }
+        BtreeOptions { cache_bytes: to_usize(self.budget.min(BASIC_BYTES) / 16 + self.surplus / 4) }
     }
 }
 
@@ -233,16 +262,34 @@ mod tests {
                 plan.catch_up_bytes(),
                 (plan.running_tasks() * plan.running_task_bytes()) as u64,
                 store.cache_bytes,
-                u64::from(shards) * (2 * store.buffer_bytes + store.value_cache_bytes) as u64,
+                store.value_cache_bytes as u64,
+                u64::from(shards) * 2 * store.buffer_bytes as u64,
             ];
             assert!(parts.iter().sum::<u64>() < budget / 20 * 19, "{budget}: {parts:?}");
         }
     }
 
     #[test]
-    fn a_large_budget_reduces_nothing() {
-        let plan = MemoryPlan::new(8 << 30);
-        assert_eq!(plan.store_options(8), LsmOptions::for_handles(8));
-        assert_eq!(plan.running_tasks(), 8);
+    fn the_store_grows_with_the_budget() {
+        let mebibytes = |plan: MemoryPlan| {
+            let store = plan.store_options(1);
+            [store.value_cache_bytes >> 20, store.cache_bytes as usize >> 20, store.buffer_bytes >> 20]
+        };
+        assert_eq!(mebibytes(MemoryPlan::new(128 << 20)), [4, 2, 2]);
+        assert_eq!(mebibytes(MemoryPlan::new(768 << 20)), [24, 12, 12]);
+        assert_eq!(mebibytes(MemoryPlan::new(8 << 30)), [1_508, 383, 64]);
+        assert_eq!(mebibytes(MemoryPlan::unlimited(None)), [24, 12, 16]);
+        assert_eq!(MemoryPlan::new(8 << 30).running_tasks(), 8);
+        assert_eq!([1, 2, 8, 64].map(|cores| MemoryPlan::new(8 << 30).store_threads(cores)), [1, 2, 5, 8]);
+        assert_eq!(MemoryPlan::new(768 << 20).store_threads(64), 1);
+    }
+
+    #[test]
+    fn the_stores_of_five_nodes_without_limits_leave_half_of_their_machine() {
+        for machine in [1 << 30, 8 << 30, 256 << 30] {
+            let store = MemoryPlan::unlimited(Some(machine)).store_options(8);
+            let bytes = store.cache_bytes + (store.value_cache_bytes + 8 * 2 * store.buffer_bytes) as u64;
+            assert!(5 * bytes < machine / 2, "{machine}: {store:?}");
+        }
     }
 }

@@ -12,6 +12,12 @@ pub(super) fn available() -> Option<u64> {
     *AVAILABLE.get_or_init(find_available)
 }
 
+/// Returns whether the process may use less than the machine's memory.
+pub(super) fn is_limited() -> bool {
+    static IS_LIMITED: OnceLock<bool> = OnceLock::new();
+    *IS_LIMITED.get_or_init(|| available() != of_machine())
+}
+
 fn find_available() -> Option<u64> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let of_cgroups = of_cgroups(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo"));

@@ -36,10 +36,14 @@ pub struct Process {
 }
 
 impl Usage {
+    pub(crate) fn with_present_process(self) -> Usage {
+        Usage { process: process(), ..self }
+    }
+
     /// Measures the usage. Must not run on an executor: it walks directories, and a disk may not
     /// respond.
     pub(crate) fn measure(directories: Option<&Directories>) -> Usage {
-        let usage = Usage { open_files: open_files::open_now() as u64, process: process(), ..Usage::default() };
+        let usage = Usage { open_files: open_files::open_now() as u64, ..Usage::default() }.with_present_process();
         let Some(directories) = directories else { return usage };
         let Directories { data, log } = directories;
         let log_bytes = disk_bytes(log);
@@ -49,7 +53,7 @@ impl Usage {
     }
 }
 
-/// Returns the disk space that a directory's files take. A node has some tens of files.
+/// Returns the disk space that a directory's files take.
 pub(crate) fn disk_bytes(directory: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(directory) else { return 0 };
     let size = |entry: fs::DirEntry| match entry.metadata() {

@@ -23,8 +23,9 @@ const PEERS_MAX: usize = 1_024;
 /// The maximum number of unidentified connections.
 const UNIDENTIFIED_MAX: usize = 256;
 
-/// The maximum number of files that the store keeps open between two reads.
+/// The maximum number of files that the store keeps open between two reads. A very high limit adds a part of itself.
 const STORE_CACHE_MAX: usize = 900;
+const AMPLE_LIMIT: usize = 65_536;
 
 /// The descriptors of a shard: rings, events, and log segments.
 const PER_SHARD: usize = 32;
@@ -97,7 +98,7 @@ struct Reserved {
 impl Reserved {
     fn of(limit: usize) -> Reserved {
         Reserved {
-            store_cache: (limit / 6).min(STORE_CACHE_MAX),
+            store_cache: (limit / 6).min(STORE_CACHE_MAX) + (limit.saturating_sub(AMPLE_LIMIT) / 8).min(AMPLE_LIMIT),
             peers: (limit / 10).min(PEERS_MAX),
             unidentified: (limit / 20).clamp(1, UNIDENTIFIED_MAX),
         }

@@ -28,6 +28,8 @@ const INTERVAL: Duration = Duration::from_millis(500);
 const NEAR_RESERVE_INTERVAL: Duration = Duration::from_millis(25);
 /// More than a node writes within [`INTERVAL`].
 const NEAR_RESERVE_BYTES: u64 = 1 << 30;
+/// The files of a large store are listed one round later for each such part of it, because there are many.
+const LISTED_BYTES_PER_ROUND: u64 = 16 << 30;
 
 /// Runs the work on a separate thread, because even a query of the free space can block if a disk
 /// does not respond. The thread ends when this is dropped.
@@ -41,7 +43,8 @@ impl Maintenance {
     /// Does the work once, and starts the thread that repeats it.
     pub(crate) fn start(config: Config, node: NodeHandle) -> std::io::Result<Maintenance> {
         let settings = vec![config.live(); node.mailboxes.len()];
-        let mut done = LastRun { members: None, settings, space: DiskSpace::default(), ballast: Ballast::of(&config) };
+        let mut done =
+            LastRun { rounds: 0, members: None, settings, space: DiskSpace::default(), ballast: Ballast::of(&config) };
         let interval = Duration::from_millis(config.scrub.interval_ms);
         let owner = (node.shared.identity.cluster(), node.shared.node());
         let directories = node.shared.directories.as_ref();
@@ -71,6 +74,7 @@ impl Drop for Maintenance {
 
 /// What was done last, so that unchanged work can be skipped.
 struct LastRun {
+    rounds: u64,
     /// The version of the list of members that was saved.
     members: Option<u64>,
     /// The settings that each shard has received.
@@ -154,8 +158,13 @@ fn maintain(config: &Config, node: &NodeHandle, done: &mut LastRun) -> Usage {
             Err(error) => tracing::debug!(%error, "cannot save the list of members"),
         }
     }
-    let usage = Usage::measure(directories);
-    if let Some(free_bytes) = directories.and_then(|directories| disk_space::free_bytes(&directories.data)) {
+    let former = node.shared.usage();
+    let lists_files = done.rounds.is_multiple_of(1 + former.store_bytes / LISTED_BYTES_PER_ROUND);
+    done.rounds += 1;
+    let usage = if lists_files { Usage::measure(directories) } else { former.with_present_process() };
+    if lists_files
+        && let Some(free_bytes) = directories.and_then(|directories| disk_space::free_bytes(&directories.data))
+    {
         done.ballast.update(Disk { free_bytes, reserve_bytes: settings.min_free_disk, own_bytes: usage.disk_bytes });
     }
     *node.shared.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;

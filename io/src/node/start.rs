@@ -9,6 +9,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use drey_core::limits::MEMBERS_MAX;
 use drey_core::log::RecoveredLog;
+use drey_core::log::SEGMENT_BYTES_DEFAULT;
 use drey_core::system::{Members, check_address};
 use drey_core::wire::format::FORMAT;
 
@@ -44,9 +45,6 @@ use crate::runtime::{self, Chosen, ExecutorConfig};
 use crate::shard::mail::{MAIL_MAX, Mail};
 use crate::store::Engine;
 use crate::threads::mailbox::mailbox;
-
-/// The number of released log segments that are kept for reuse.
-const SPARE_SEGMENTS_MAX: usize = 2;
 
 /// How long the start of a new single node waits for its election.
 const FORMAT_WITHIN: Duration = Duration::from_secs(1);
@@ -87,7 +85,8 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
     let own_address = reachable_address(&config, address, &identity, data_dir)?;
     let (log_directory, log) = match &directories {
         Some(directories) => {
-            let directory = LogDirectory::open(&directories.log, config.log.segment_bytes, SPARE_SEGMENTS_MAX)?;
+            let directory =
+                LogDirectory::open(&directories.log, config.log.segment_bytes, spare_segments(&config, shards))?;
             let log = recover_log(&directory, &identity)?;
             (Some(directory), log)
         }
@@ -249,4 +248,12 @@ fn log_runtime(chosen: &Chosen) {
         Some(why) => tracing::warn!(runtime = %chosen.kind, %why, "running without io_uring"),
         None => tracing::info!(runtime = %chosen.kind, "runtime selected"),
     }
+}
+
+/// Returns how many released segments of the log are kept for reuse, because a new one must be filled with zeros. One
+/// flush releases about a write buffer's worth of each shard's segments. A small reserve suggests a small disk.
+fn spare_segments(config: &Config, shards: u32) -> usize {
+    let buffer_bytes = MemoryPlan::current().store_options(shards).buffer_bytes as u64;
+    let wanted_bytes = u64::from(shards) * (buffer_bytes + SEGMENT_BYTES_DEFAULT);
+    (wanted_bytes.min(config.min_free_disk / 2) / SEGMENT_BYTES_DEFAULT).max(2) as usize
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::executor::Round;
+use drey_core::internal::ChunkStart;
 use drey_core::internal::{Body, Command, CopyWarning, Effects, Envelope, Input, Operation, Output, SpoolJob};
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
 use drey_core::system::Members;
@@ -120,8 +121,8 @@ impl Effects for ShardEffects {
         self.storage.copies.start(job, &self.handle);
     }
 
-    fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
-        self.storage.rewind_snapshot(ticket, chunk);
+    fn seek_snapshot(&mut self, ticket: Ticket, start: ChunkStart) {
+        self.storage.seek_snapshot(ticket, start);
     }
 
     fn warn_of_copy(&mut self, CopyWarning { group, peer, problem }: CopyWarning) {

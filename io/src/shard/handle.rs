@@ -298,9 +298,8 @@ impl ShardHandle {
     }
 
     pub(crate) fn receive_notice(&self, from: NodeId, notice: Notice) {
-        match notice {
-            Notice::Task(message) => self.inbox.borrow_mut().task_message(from, message),
-            notice => self.questions.borrow_mut().push(questions::Request::Received(from, notice)),
+        if let Some(notice) = self.inbox.borrow_mut().notice(from, notice) {
+            self.questions.borrow_mut().push(questions::Request::Received(from, notice));
         }
         self.arrived.notify();
     }

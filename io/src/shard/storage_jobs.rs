@@ -10,6 +10,7 @@ use std::sync::{Arc, Weak, mpsc};
 
 use bytes::Bytes;
 use drey_core::executor::Round;
+use drey_core::internal::ChunkStart;
 use drey_core::internal::shipping::Base;
 use drey_core::internal::{Input, StorageDone, StorageJob, StorageRequest, StorageSchedule};
 use drey_core::limits::REQUESTS_PENDING_MAX;
@@ -116,9 +117,9 @@ impl StorageJobs {
         self.rounds.push(round);
     }
 
-    /// Lets an open snapshot continue at an earlier chunk, before the jobs of this turn.
-    pub(crate) fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
-        self.ordered.send(StorageRequest::Rewind(ticket, chunk));
+    /// Lets an open snapshot continue at another chunk, before the jobs of this turn.
+    pub(crate) fn seek_snapshot(&mut self, ticket: Ticket, start: ChunkStart) {
+        self.ordered.send(StorageRequest::Seek(ticket, start));
     }
 
     /// Prepares an entry, or fetches the keys that it will read, if that is likely to help.
@@ -217,7 +218,7 @@ impl OrderedJobs {
     }
 
     fn send(&mut self, request: StorageRequest) {
-        self.in_thread += usize::from(!matches!(request, StorageRequest::Prepare(_) | StorageRequest::Rewind(..)));
+        self.in_thread += usize::from(!matches!(request, StorageRequest::Prepare(_) | StorageRequest::Seek(..)));
         // The storage thread ends before the executor only when the node stops.
         let _ = self.thread.send(request);
     }

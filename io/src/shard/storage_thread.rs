@@ -166,7 +166,7 @@ impl<S: Store<View: Sync>> Storage<S> {
             Some(StorageRequest::Publish) => return self.report(self.publish(&self.worker())),
             // The job that applies the entry meets the same panic, and reports it.
             Some(StorageRequest::Prepare(entry)) => _ = without_panic(|| self.worker().prepare(entry)),
-            Some(StorageRequest::Rewind(ticket, chunk)) => self.worker().rewind_snapshot(ticket, chunk),
+            Some(StorageRequest::Seek(ticket, start)) => self.worker().seek_snapshot(ticket, start),
             Some(StorageRequest::Job(_)) | None => {}
         }
         true

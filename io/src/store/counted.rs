@@ -101,6 +101,11 @@ impl<S: Read> Read for Counted<S> {
         scanned
     }
 
+    fn is_in_memory(&self, key: &[u8]) -> bool {
+        self.counters.add(StoreReads::default());
+        self.inner.is_in_memory(key)
+    }
+
     fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.inner.get_from_memory(key).inspect(|value| self.counters.add_get(value))
     }
@@ -144,6 +149,10 @@ impl<S: Store> Store for Counted<S> {
 
     fn is_persisting(&mut self) -> Result<bool, StoreError> {
         self.inner.is_persisting()
+    }
+
+    fn note_format(&mut self, format: u16) {
+        self.inner.note_format(format);
     }
 
     fn maintain(&mut self) -> Result<(), StoreError> {

@@ -241,9 +241,6 @@ fn small_flushes_are_only_compacted_with_each_other() {
     (0..20_000).for_each(|number| store.write(spread(number)).unwrap());
     store.persist().unwrap();
     let large = tables(directory.path());
-    // fjall moves a lone table to the last level. That makes the second version of the tree.
-    let version = || fs::read(directory.path().join("keyspaces/1/current")).unwrap()[0];
-    wait_until("the table is moved", || version() == 2);
     for number in 0..40 {
         store.write(spread(number)).unwrap();
         store.write(spread(20_000 + number)).unwrap();
@@ -273,11 +270,15 @@ fn compacted_tables_are_deleted_when_no_view_needs_them() {
     };
     flush(&mut store, 2);
     let view = store.view();
+    let needed = tables(directory.path());
     flush(&mut store, 20);
-    assert!(pairs(&view) == expected(2) && tables(directory.path()).len() > 20);
+    assert!(pairs(&view) == expected(2) && tables(directory.path()).is_superset(&needed));
     drop(view);
     store.maintain().unwrap();
-    wait_until("the tables are deleted", || tables(directory.path()).len() <= 5);
+    wait_until("the tables are deleted", || {
+        let left = tables(directory.path());
+        left.len() <= 5 && left.is_disjoint(&needed)
+    });
 }
 
 #[test]

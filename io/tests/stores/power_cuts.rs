@@ -8,6 +8,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use drey_core::store::{Store, WriteSet};
+use drey_core::wire::format::FORMAT;
 use drey_io::store::{LsmOptions, LsmStore};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -54,6 +55,10 @@ fn write_batches(directory: &Path, seed: u64) {
     let write = |handle: usize, mut store: LsmStore| {
         for (batch, number) in batches(seed, handle).into_iter().zip(1..) {
             store.write(batch).unwrap();
+            if number == BATCHES / 2 {
+                // From now on, flushes and compactions migrate the store to separated values.
+                store.note_format(FORMAT);
+            }
             if number % 4 == 0 {
                 store.persist().unwrap();
                 println!("persisted {handle} {number}");

@@ -5,7 +5,7 @@
 //! - [`probe`] checks that all members reach the same place.
 //! - [`shipping`] has the threads of a node, and [`status`] says how far they are.
 //! - [`source`] finds a cluster's backup, [`restore`] turns it into an archive, and [`verify`] reads all of it.
-//! - [`replay`] brings one group to a moment, and [`downloads`] lets a restore resume.
+//! - [`replay`] brings one group to a moment in a [`scratch_store`], and [`downloads`] lets a restore resume.
 //!
 //! All calls wait for the store. Only drey's own crates use this one, so it may change in any release.
 
@@ -22,6 +22,7 @@ mod replay;
 mod restore;
 #[cfg(feature = "s3")]
 mod s3;
+mod scratch_store;
 mod shipping;
 mod source;
 mod status;

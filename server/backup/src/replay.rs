@@ -10,17 +10,15 @@ use drey_core::internal::shipping::{
 use drey_core::name::BucketName;
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{GroupId, Version};
-use drey_io::store::{LsmOptions, LsmStore};
 use tempfile::TempDir;
 
 use crate::format_time;
 use crate::restore::{Output, interrupted, refused};
+use crate::scratch_store::ScratchStore;
 use crate::source::Source;
 
 /// How many unreadable objects a restore tries to go around.
 const UNREADABLE_MAX: usize = 16;
-/// The write buffer of a scratch store. Each flush costs several syncs.
-const BUFFER_BYTES: usize = 32 << 20;
 
 /// Replays groups of one fork to one moment.
 pub(crate) struct Replayer<'a> {
@@ -36,7 +34,7 @@ pub(crate) struct Replayer<'a> {
 
 /// A group at the moment. Its store is closed before its directory goes.
 pub(crate) struct Replayed {
-    pub replay: Replay<LsmStore>,
+    pub replay: Replay<ScratchStore>,
     /// It has all writes before this time.
     pub time_ms: u64,
     _directory: TempDir,
@@ -109,8 +107,7 @@ impl<'a> Replayer<'a> {
         output: Output<'_>,
     ) -> Result<Replayed, ObjectError> {
         let directory = TempDir::new_in(self.scratch).map_err(|error| self.scratch_failed(&error))?;
-        let store =
-            LsmStore::open(directory.path(), LsmOptions { buffer_bytes: BUFFER_BYTES, ..LsmOptions::default() });
+        let store = ScratchStore::create(directory.path());
         let replay = store.and_then(|store| Replay::new(store, self.source.folder(group), until.clone()));
         let mut replay = replay.map_err(|error| self.scratch_failed(&error))?;
         let ended = self.source.fetch(&plan.objects, |name, content| {
@@ -136,7 +133,7 @@ impl<'a> Replayer<'a> {
     /// Returns the time of a version, if a replay has arrived there.
     fn check_version(
         &self,
-        replay: &Replay<LsmStore>,
+        replay: &Replay<ScratchStore>,
         plan: &Plan,
         bucket: &BucketName,
         version: Version,

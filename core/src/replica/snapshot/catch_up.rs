@@ -75,7 +75,7 @@ fn spooled_bytes_max(first_bytes: u64, turn: &Turn) -> u64 {
 }
 
 /// Returns why the spool takes no entries now, if it does not.
-fn why_no_spool(turn: &Turn) -> Option<RestartReason> {
+pub(super) fn why_no_spool(turn: &Turn) -> Option<RestartReason> {
     if !turn.transfers.outputs.has_spool {
         return Some(RestartReason::NoSpool);
     }
@@ -105,7 +105,7 @@ impl Replica {
 
     fn spool_up_to(&mut self, index: LogIndex, turn: &mut Turn) {
         let truncated = self.raft.truncated().0;
-        let start = self.snapshots.catch_up.spool.start().unwrap_or(truncated);
+        let start = self.first_index_for_copies();
         for peer in self.raft.active_peers() {
             let is_known = self.snapshots.catch_up.members.contains_key(&peer);
             if let Some(Position { has, .. }) = self.raft.position_of(peer)
@@ -127,10 +127,15 @@ impl Replica {
         }
     }
 
+    /// The index after which the spool and the log have all entries.
+    pub(super) fn first_index_for_copies(&self) -> LogIndex {
+        self.snapshots.catch_up.spool.start().unwrap_or(self.raft.truncated().0)
+    }
+
     /// The index after which a copy needs the entries.
     fn needed_by_copies(&self) -> Option<LogIndex> {
         let members = self.snapshots.catch_up.members.values().map(|member| member.has);
-        members.chain(self.snapshots.sending.indexes()).min()
+        members.chain(self.snapshots.sending.indexes()).chain(self.snapshots.standby.indexes()).min()
     }
 
     /// Returns whether a member needs no snapshot, although Raft has missed its next entry.
@@ -141,6 +146,9 @@ impl Replica {
 
     /// Follows the members that catch up, deletes what they have, and reads what they need next.
     pub(in crate::replica) fn continue_catching_up(&mut self, turn: &mut Turn) {
+        if !self.snapshots.standby.is_idle() {
+            self.forget_stale_copies(turn);
+        }
         if self.snapshots.catch_up.is_idle() {
             return;
         }
@@ -161,7 +169,6 @@ impl Replica {
     fn why_spool_ends(&self, turn: &Turn) -> Option<RestartReason> {
         let is_late = |since_ms| turn.now.mono_ms >= since_ms + turn.config.timing.election_ms();
         match self.snapshots.catch_up.spool.unwritten() {
-            _ if !self.raft.is_leader() => Some(RestartReason::LeaderChanged),
             Some((bytes, since_ms)) if bytes > UNWRITTEN_BYTES_MAX && is_late(since_ms) => {
                 Some(RestartReason::SpoolFailed("the disk is too slow".to_owned()))
             }
@@ -247,6 +254,7 @@ impl Replica {
     fn give_up_spool(&mut self, reason: &RestartReason, turn: &mut Turn) {
         let truncated = self.raft.truncated().0;
         self.snapshots.catch_up.spool.release(LogIndex(u64::MAX), turn);
+        self.forget_stale_copies(turn);
         let members = self.snapshots.catch_up.members.iter().filter(|(_, member)| member.has < truncated);
         for peer in members.map(|(&peer, _)| peer).collect::<Vec<_>>() {
             self.abandon_member(peer, reason.clone(), turn);

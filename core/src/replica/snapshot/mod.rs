@@ -9,6 +9,7 @@
 //! 3. The receiver gets the entries after the snapshot ([`catch_up`]). Those that the sender's log
 //!    has dropped meanwhile wait on its disk ([`spool`]).
 //!
+//! The other voters keep the same view and entries, so that the next leader can continue ([`standby`]).
 //! [`state`] has what both sides remember during a transfer, and [`progress`] reports it. A replica
 //! whose state is wrong or lost asks its leader for a snapshot ([`replacement`]).
 
@@ -18,12 +19,14 @@ pub(crate) mod pacing;
 mod progress;
 pub(super) mod replacement;
 mod spool;
+mod standby;
 mod state;
 mod transfer;
 
 use crate::replica::Replica;
 use crate::replica::snapshot::catch_up::CatchUp;
 use crate::replica::snapshot::install::Install;
+use crate::replica::snapshot::standby::Standby;
 use crate::replica::snapshot::state::{Receiving, Sending};
 use crate::storage_jobs::{SnapshotMeta, Staged};
 use crate::types::LogIndex;
@@ -33,6 +36,7 @@ use crate::types::LogIndex;
 pub(super) struct Snapshots {
     sending: Sending,
     catch_up: CatchUp,
+    standby: Standby,
     receiving: Receiving,
     install: Option<Install>,
     pace_checked_ms: u64,
@@ -61,10 +65,11 @@ impl Snapshots {
     }
 
     /// Each kind of work, and whether there is none of it.
-    pub(super) fn idle_parts(&self) -> [(&'static str, bool); 4] {
+    pub(super) fn idle_parts(&self) -> [(&'static str, bool); 5] {
         [
             ("a snapshot to a peer", self.sending.is_idle()),
             ("entries for a peer", self.catch_up.is_idle()),
+            ("a copy of another leader", self.standby.is_idle()),
             ("a snapshot from a peer", self.receiving.is_idle()),
             ("an installation", self.install.is_none()),
         ]

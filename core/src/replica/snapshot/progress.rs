@@ -30,9 +30,9 @@ impl Pace {
 }
 
 impl Replica {
-    /// Returns whether this replica sends a copy. Another leader would have to begin it again.
+    /// Returns whether this replica sends a copy. Another leader might have to begin it again.
     pub(crate) fn sends_copies(&self) -> bool {
-        !self.snapshots.sending.is_idle() || !self.snapshots.catch_up.is_idle()
+        !self.snapshots.sending.is_idle() || !self.snapshots.catch_up.members.is_empty()
     }
 
     /// The copies that this replica sends or receives.

@@ -8,8 +8,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::copies::CopyStage;
+use crate::codec::Codec;
+use crate::copies::{ChunkStart, CopyStage};
 use crate::mutation::{Mutation, is_on};
 use crate::raft::Message;
 use crate::replica::snapshot::progress::Pace;
@@ -30,6 +32,10 @@ pub(super) struct Sending {
 pub(super) struct Transfer {
     /// The ticket of the view.
     pub ticket: Ticket,
+    /// The number of the transfer on the wire. It is unique across restarts of this node.
+    pub id: u64,
+    /// The entry at which the view is opened.
+    pub index: LogIndex,
     /// Known once the view is open.
     pub meta: Option<SnapshotMeta>,
     /// Raft's message about the snapshot. It waits until all chunks have arrived.
@@ -48,8 +54,6 @@ pub(super) struct Transfer {
     pub begun_ms: u64,
     /// The size of the chunks that have arrived.
     pub bytes: u64,
-    /// The value of `bytes` before each chunk that the transfer can go back to.
-    pub bytes_at_marks: Vec<u64>,
     pub pace: Pace,
 }
 
@@ -108,9 +112,11 @@ impl Sending {
         self.wanted.contains_key(&peer) || self.transfers.contains_key(&peer)
     }
 
-    pub(super) fn start(&mut self, peer: NodeId, ticket: Ticket, now_ms: u64) {
+    pub(super) fn start(&mut self, peer: NodeId, (ticket, index): (Ticket, LogIndex), id: u64, now_ms: u64) {
         let transfer = Transfer {
             ticket,
+            id,
+            index,
             meta: None,
             announcement: None,
             chunk: 0,
@@ -121,7 +127,6 @@ impl Sending {
             waits_ms: None,
             begun_ms: now_ms,
             bytes: 0,
-            bytes_at_marks: vec![0],
             pace: Pace::default(),
         };
         self.transfers.insert(peer, transfer);
@@ -205,6 +210,12 @@ impl Sending {
     }
 }
 
+/// Returns the number of a transfer that continues at a place. Replicas may divide a snapshot differently, so the
+/// number of a chunk alone does not prove that no record is left out.
+pub(super) fn continued_id(meta: &SnapshotMeta, start: &ChunkStart) -> u64 {
+    xxh3_64_with_seed(&start.to_bytes(), meta.index.0)
+}
+
 /// The snapshot that a replica receives: the one whose transfer started last.
 #[derive(Default)]
 pub(super) struct Receiving {
@@ -212,6 +223,8 @@ pub(super) struct Receiving {
     /// The chunk that is being staged, and whether it is the last.
     staging: Option<(u64, bool)>,
     next_chunk: u64,
+    /// The last key of the chunks that are staged or being staged.
+    pub last_key: Option<Bytes>,
     complete: bool,
     /// The time of the last progress, in ms.
     active_ms: u64,
@@ -239,6 +252,7 @@ impl Receiving {
             origin: Some(origin),
             staging: None,
             next_chunk,
+            last_key: None,
             complete,
             active_ms: now_ms,
             begun_ms: now_ms,
@@ -249,6 +263,21 @@ impl Receiving {
     /// Returns whether the store has no staged chunks.
     pub(super) fn is_idle(&self) -> bool {
         self.origin.is_none()
+    }
+
+    /// Returns where a sender must continue, if its chunk is of the staged snapshot, but does not follow the staged
+    /// chunks. If the sender has just continued there, its transfer takes the place of the former one.
+    pub(super) fn redirect(&mut self, origin: &Origin, chunk: u64) -> Option<ChunkStart> {
+        let known = self.origin.as_mut().filter(|known| known.meta == origin.meta)?;
+        let start = ChunkStart { chunk: self.next_chunk, after_key: self.last_key.clone()? };
+        if self.staging.is_none() && chunk == start.chunk && origin.transfer == continued_id(&origin.meta, &start) {
+            known.clone_from(origin);
+        }
+        (known != origin || chunk > start.chunk).then_some(start)
+    }
+
+    pub(super) fn is_staging(&self) -> bool {
+        self.staging.is_some()
     }
 
     /// Decides what to do with a chunk.
@@ -264,7 +293,8 @@ impl Receiving {
         if self.staging.is_some_and(|(staging, _)| staging == chunk) {
             return ChunkVerdict::Ignore;
         }
-        if chunk < self.next_chunk {
+        // A sender that continues behind the last key has only an empty chunk.
+        if chunk < self.next_chunk || (chunk == self.next_chunk && self.complete && last && self.is_continued()) {
             return ChunkVerdict::Confirm;
         }
         let is_of_another = self.origin.as_ref().is_some_and(|known| known.meta != origin.meta);
@@ -274,6 +304,12 @@ impl Receiving {
         self.staging = Some((chunk, last));
         self.active_ms = if is_on(Mutation::ChunksDoNotRenew) && chunk > 0 { self.active_ms } else { now_ms };
         ChunkVerdict::Stage
+    }
+
+    /// Returns whether the present transfer has begun behind all staged chunks.
+    fn is_continued(&self) -> bool {
+        let start = ChunkStart { chunk: self.next_chunk, after_key: self.last_key.clone().unwrap_or_default() };
+        self.origin.as_ref().is_some_and(|origin| origin.transfer == continued_id(&origin.meta, &start))
     }
 
     /// Counts the size of a chunk that is being staged.
@@ -362,6 +398,21 @@ mod tests {
         assert!(receiving.has(&first.meta) && !receiving.has(&other.meta));
         assert_eq!(receiving.chunk(&first, 1, true, 0), ChunkVerdict::Confirm);
         assert_eq!(receiving.chunk(&first, 2, true, 0), ChunkVerdict::Refuse, "it was complete");
+    }
+
+    #[test]
+    fn another_sender_continues_only_from_the_last_staged_key() {
+        for (complete, verdict) in [(false, ChunkVerdict::Stage), (true, ChunkVerdict::Confirm)] {
+            let mut receiving = Receiving::resumed(Staged { origin: origin(2, 7, 5), next_chunk: 3, complete }, 0);
+            receiving.last_key = Some("m".into());
+            let after = |key: &'static str| ChunkStart { chunk: 3, after_key: key.into() };
+            let continued = |key| origin(3, continued_id(&origin(2, 7, 5).meta, &after(key)), 5);
+            assert_eq!(receiving.redirect(&origin(3, 1, 6), 0), None, "another snapshot begins");
+            assert_eq!(receiving.redirect(&origin(3, 1, 5), 0), Some(after("m")));
+            assert_eq!(receiving.redirect(&continued("p"), 3), Some(after("m")), "it would leave out keys");
+            assert_eq!(receiving.redirect(&continued("m"), 3), None);
+            assert_eq!(receiving.chunk(&continued("m"), 3, true, 0), verdict);
+        }
     }
 
     #[test]

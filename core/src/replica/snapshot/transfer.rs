@@ -3,14 +3,14 @@
 use bytes::Bytes;
 
 use crate::config::Timing;
-use crate::copies::{CopyProblem, RestartReason};
+use crate::copies::{ChunkStart, CopyBody, CopyProblem, RestartReason};
 use crate::output::{Event, Output};
 use crate::raft::Message;
 use crate::replica::snapshot::pacing::BESIDE_BYTES_MAX;
-use crate::replica::snapshot::state::{ChunkVerdict, Step, Transfer};
+use crate::replica::snapshot::state::{ChunkVerdict, Step, Transfer, continued_id};
 use crate::replica::{Replica, Turn};
 use crate::storage_jobs::job::StorageJob;
-use crate::storage_jobs::{CHUNKS_PER_MARK, Origin, SnapshotMeta, is_chunk_of};
+use crate::storage_jobs::{Origin, SnapshotMeta, is_chunk_of, last_key_in_chunk};
 use crate::types::{NodeId, Ticket};
 use crate::wire::envelope::Body;
 
@@ -79,7 +79,7 @@ impl Replica {
     /// Notes the peers to which Raft needs to send a snapshot.
     fn take_snapshot_requests(&mut self, turn: &mut Turn) {
         for peer in self.raft.take_wanted_snapshots() {
-            if self.is_served_by_spool(peer) {
+            if self.is_served_by_spool(peer) || self.take_over_catch_up(peer, turn) {
                 continue;
             }
             if self.snapshots.sending.to(peer).is_some_and(|transfer| transfer.is_only_offered()) {
@@ -107,16 +107,23 @@ impl Replica {
 
     fn close_view(&mut self, peer: NodeId, turn: &mut Turn) {
         self.raft.offer_snapshot(peer, None);
-        if let Some(transfer) = self.snapshots.sending.end(peer) {
-            turn.out.push(Output::Storage(StorageJob::SnapshotClose { ticket: transfer.ticket }));
-        }
+        let view = self.snapshots.sending.end(peer).map(|transfer| transfer.ticket);
+        self.snapshots.standby.close(view, turn);
     }
 
     fn open_snapshot(&mut self, peer: NodeId, turn: &mut Turn) {
-        let ticket = turn.ticket();
         self.snapshots.catch_up.members.remove(&peer);
-        self.snapshots.sending.start(peer, ticket, turn.now.mono_ms);
-        turn.out.push(Output::Storage(StorageJob::SnapshotOpen { group: self.group, ticket }));
+        let id = self.seed.wrapping_add(turn.ticket().0);
+        if let Some((ticket, meta)) = self.take_over_view(peer, turn) {
+            self.snapshots.sending.start(peer, (ticket, meta.index), id, turn.now.mono_ms);
+            // This replica may have read from the view in an earlier term.
+            turn.transfers.outputs.seeks.push((ticket, ChunkStart::default()));
+            return self.snapshot_opened(ticket, meta, turn);
+        }
+        // No other voter can have applied a later entry yet.
+        let index = self.raft.committed();
+        let ticket = self.open_view_at(index, turn);
+        self.snapshots.sending.start(peer, (ticket, index), id, turn.now.mono_ms);
     }
 
     /// A view is open: offers the snapshot to Raft.
@@ -129,6 +136,7 @@ impl Replica {
                 transfer.meta = Some(meta);
                 self.raft.send_append(peer);
             }
+            None if self.snapshots.standby.opened(ticket, meta.clone()) => {}
             None => turn.out.push(Output::Storage(StorageJob::SnapshotClose { ticket })),
         }
     }
@@ -176,7 +184,9 @@ impl Replica {
 
     /// The store has read a chunk from a view.
     pub(crate) fn snapshot_chunk_read(&mut self, ticket: Ticket, data: Bytes, last: bool, turn: &mut Turn) {
-        let Some((peer, transfer)) = self.snapshots.sending.by_ticket(ticket) else { return };
+        let Some((peer, transfer)) = self.snapshots.sending.by_ticket(ticket) else {
+            return self.snapshots.standby.has_read(ticket);
+        };
         let limits = &turn.config.transfer;
         turn.transfers.correct(limits.chunk_bytes, data.len(), limits.bytes_per_second);
         transfer.step = Step::Sent(data, last);
@@ -186,11 +196,10 @@ impl Replica {
 
     /// Sends the current chunk, for the first time or again.
     fn send_chunk(&mut self, peer: NodeId, turn: &mut Turn) {
-        let transfer_id = self.transfer_id(peer);
         let Some(transfer) = self.snapshots.sending.to(peer).filter(|transfer| transfer.linked) else { return };
         let (Some(meta), Step::Sent(data, last)) = (&transfer.meta, &transfer.step) else { return };
         let body = Body::SnapshotChunk {
-            transfer: transfer_id,
+            transfer: transfer.id,
             meta: meta.clone(),
             chunk: transfer.chunk,
             last: *last,
@@ -198,12 +207,6 @@ impl Replica {
         };
         transfer.sent_ms = turn.now.mono_ms;
         self.send(peer, body, turn);
-    }
-
-    /// The number of a transfer on the wire. It is unique across restarts of this node.
-    fn transfer_id(&mut self, peer: NodeId) -> u64 {
-        let seed = self.seed;
-        self.snapshots.sending.to(peer).map_or(0, |transfer| seed.wrapping_add(transfer.ticket.0))
     }
 
     /// The link to a peer broke: its transfer waits for a new link, unless a new transfer is as
@@ -245,28 +248,34 @@ impl Replica {
         }
     }
 
-    /// Goes back to the last mark up to `lacking`, the first chunk that a restart has cost the peer.
-    fn rewind(&mut self, peer: NodeId, lacking: u64, turn: &mut Turn) {
-        let Some(transfer) = self.snapshots.sending.to(peer) else { return };
-        // The peer repeats its position when it refuses the chunk that is being read.
-        if !turn.transfers.outputs.has_spool || !matches!(transfer.step, Step::Due | Step::Sent(..)) {
-            return;
-        }
-        let mark = lacking / CHUNKS_PER_MARK;
-        transfer.bytes_at_marks.truncate(mark as usize + 1);
-        transfer.bytes = transfer.bytes_at_marks[mark as usize];
-        transfer.chunk = mark * CHUNKS_PER_MARK;
+    /// Continues where the peer is: it has chunks from a former leader, or has lost some in a restart.
+    pub(super) fn continue_transfer_at(
+        &mut self,
+        peer: NodeId,
+        id: u64,
+        start: ChunkStart,
+        bytes: u64,
+        turn: &mut Turn,
+    ) {
+        let Some(transfer) = self.snapshots.sending.to(peer).filter(|transfer| transfer.id == id) else { return };
+        // The peer repeats its position when it gets the chunk that is being read.
+        let (Some(meta), Step::Sent(..)) = (&transfer.meta, &transfer.step) else { return };
+        turn.out.push(Output::Report(Event::SnapshotResumed(self.group, peer, meta.index)));
+        transfer.id = continued_id(meta, &start);
+        // A peer that has restarted does not know the size of the chunks that it has kept.
+        transfer.bytes = bytes.max(transfer.bytes / transfer.chunk.max(1) * start.chunk.min(transfer.chunk));
+        transfer.chunk = start.chunk;
         transfer.step = Step::Due;
         transfer.pace = Default::default();
-        turn.transfers.outputs.rewinds.push((transfer.ticket, transfer.chunk));
+        turn.transfers.outputs.seeks.push((transfer.ticket, start));
     }
 
     /// The peer has staged or refused a chunk.
-    pub(crate) fn snapshot_ack(&mut self, peer: NodeId, transfer: u64, chunk: u64, accepted: bool, turn: &mut Turn) {
-        let is_known = self.transfer_id(peer) == transfer;
-        let Some(transfer) = self.snapshots.sending.to(peer).filter(|_| is_known) else { return };
+    pub(crate) fn snapshot_ack(&mut self, peer: NodeId, id: u64, chunk: u64, accepted: bool, turn: &mut Turn) {
+        let Some(transfer) = self.snapshots.sending.to(peer).filter(|transfer| transfer.id == id) else { return };
         if accepted && chunk < transfer.chunk.saturating_sub(1) {
-            return self.rewind(peer, chunk + 1, turn);
+            // The peer has lost chunks in a restart. It answers the current one with its position.
+            return self.send_chunk(peer, turn);
         }
         if chunk != transfer.chunk {
             return;
@@ -279,9 +288,6 @@ impl Replica {
         transfer.bytes += data.len() as u64;
         if !last {
             transfer.chunk += 1;
-            if transfer.chunk.is_multiple_of(CHUNKS_PER_MARK) {
-                transfer.bytes_at_marks.push(transfer.bytes);
-            }
             transfer.step = Step::Due;
             return self.read_chunk(peer, turn);
         }
@@ -326,11 +332,9 @@ impl Replica {
         self.close_view(peer, turn);
     }
 
-    /// Ends all transfers, because this replica no longer leads.
-    pub(in crate::replica) fn abort_snapshots(&mut self, turn: &mut Turn) {
-        for peer in self.snapshots.sending.peers() {
-            self.abandon_snapshot(peer, RestartReason::LeaderChanged, turn);
-        }
+    /// Notes the last key of the chunks that the store had staged before a restart.
+    pub(crate) fn note_last_staged_key(&mut self, key: Bytes) {
+        self.snapshots.receiving.last_key = Some(key);
     }
 
     /// Receives a chunk from the leader.
@@ -350,21 +354,29 @@ impl Replica {
             return self.send(from, Body::SnapshotAck { transfer, chunk, accepted: false }, turn);
         }
         let origin = Origin { from, transfer, meta: meta.clone() };
+        let bytes = self.snapshots.receiving.progress().map_or(0, |(_, bytes, _)| bytes);
+        // While a chunk is being staged, the position is open, and without a link it cannot be told. The sender
+        // repeats its chunk.
+        if let Some(start) = self.snapshots.receiving.redirect(&origin, chunk)
+            && (self.snapshots.receiving.is_staging()
+                || !turn.peers_up.contains(&from)
+                || self.send_about_copies(from, CopyBody::Staged { transfer, start, bytes }, turn))
+        {
+            return;
+        }
         let staged_bytes = self.snapshots.receiving.chunks().saturating_mul(turn.config.transfer.chunk_bytes as u64);
         match self.snapshots.receiving.chunk(&origin, chunk, last, turn.now.mono_ms) {
             ChunkVerdict::Ignore => {}
-            ChunkVerdict::Refuse => {
-                // A sender that can go back ignores the refusal.
-                self.confirm_last_chunk(from, turn);
-                self.send(from, Body::SnapshotAck { transfer, chunk, accepted: false }, turn);
-            }
+            ChunkVerdict::Refuse => self.send(from, Body::SnapshotAck { transfer, chunk, accepted: false }, turn),
             ChunkVerdict::Confirm => self.send(from, Body::SnapshotAck { transfer, chunk, accepted: true }, turn),
             ChunkVerdict::Stage => {
                 // A snapshot that waits for another one begins again as a matter of course.
                 if chunk == 0 && staged_bytes > 4 * BESIDE_BYTES_MAX {
                     turn.transfers.outputs.warn(self.group, from, CopyProblem::BeginsAgain(RestartReason::Replaced));
                 }
-                self.snapshots.receiving.count(data.len());
+                let receiving = &mut self.snapshots.receiving;
+                receiving.count(data.len());
+                receiving.last_key = last_key_in_chunk(&data).or(receiving.last_key.take());
                 turn.out.push(Output::Storage(StorageJob::SnapshotStage { group: self.group, origin, chunk, data }));
             }
         }

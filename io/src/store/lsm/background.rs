@@ -1,17 +1,18 @@
-//! The two threads of the engine. One flushes buffers, and one compacts tables, so that a persist
-//! does not wait for a long compaction. Both sleep while they have no work.
+//! The threads of the engine. Some flush buffers, and others compact tables, so that a persist
+//! does not wait for a long compaction. All sleep while they have no work.
 
 use std::io;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, Weak, mpsc};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use drey_core::store::StoreError;
 
 use super::buffer::Buffer;
-use super::compactor::Compactor;
+use super::compaction::Compactor;
 use super::flush::{Flush, Progress};
 use super::tree::Tree;
+use crate::memory::MemoryPlan;
 use crate::store::without_panic;
 use crate::threads;
 
@@ -26,17 +27,19 @@ const FLUSHES_PER_DOUBLING: usize = 6;
 const PROGRESS_CHECK_EVERY: Duration = Duration::from_millis(10);
 /// How often a flush that waits for disk space looks again.
 const ROOM_CHECK_EVERY: Duration = Duration::from_millis(100);
-/// How often a rewrite that waits for the views from before a flush looks again.
+/// With less space than this above the reserve, one flush runs at a time, so that each knows whether it fits.
+const PARALLEL_FLUSHES_BYTES: u64 = 2 << 30;
+/// How often the tables that only old views need are looked at again.
 const VIEWS_CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// A job of the thread that flushes. Each handle has at most one flush in the queue.
+/// A job of the threads that flush. Each handle has at most one flush in the queue.
 enum Job {
     Flush(Buffer, Arc<Progress>),
     Free(Buffer),
 }
 
-/// Frees buffers on the thread that flushes, as long as that runs.
-pub(super) struct Freeing(Weak<mpsc::Sender<Job>>);
+/// Frees buffers on the threads that flush, as long as these run.
+pub(super) struct Freeing(Weak<flume::Sender<Job>>);
 
 impl Freeing {
     pub(super) fn free(&self, buffer: Buffer) {
@@ -47,20 +50,23 @@ impl Freeing {
 /// Owns the threads. Dropping it ends them, and waits for that.
 pub(super) struct Background {
     shared: Arc<Shared>,
-    jobs: Option<Arc<mpsc::Sender<Job>>>,
+    jobs: Option<Arc<flume::Sender<Job>>>,
     threads: Vec<JoinHandle<()>>,
 }
 
 impl Background {
     pub(super) fn start(tree: &Arc<Tree>) -> io::Result<Background> {
-        let (sender, jobs) = mpsc::channel();
+        let (sender, jobs) = flume::unbounded();
         // The last process may have left compactions undone.
         tree.budget().note_uncompacted(tree.uncompacted_flushes());
-        let compactions = Mutex::new(Compactions { is_wanted: true, ..Compactions::default() });
-        let shared = Shared { tree: Arc::clone(tree), compactions, changed: Condvar::new(), failure: OnceLock::new() };
+        let shared = Shared::new(Arc::clone(tree), Compactions { is_wanted: true, ..Compactions::default() });
         let mut background = Background { shared: Arc::new(shared), jobs: Some(Arc::new(sender)), threads: Vec::new() };
-        background.spawn("drey-flush", move |shared| shared.run_flushes(jobs))?;
-        background.spawn("drey-compact", Shared::run_compactions)?;
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        for _ in 0..MemoryPlan::current().store_threads(cores) {
+            let jobs = jobs.clone();
+            background.spawn("drey-flush", move |shared| shared.run_flushes(jobs))?;
+            background.spawn("drey-compact", Shared::run_compactions)?;
+        }
         Ok(background)
     }
 
@@ -77,7 +83,7 @@ impl Background {
         Flush::new(buffer, Freeing(self.jobs.as_ref().map_or_else(Weak::new, Arc::downgrade)), progress)
     }
 
-    /// Lets the compaction thread look for work.
+    /// Lets a compaction thread look for work.
     pub(super) fn compact(&self) {
         self.shared.update(|compactions| compactions.is_wanted = true);
     }
@@ -88,7 +94,7 @@ impl Background {
     }
 
     fn send(&self, job: Job) {
-        // The thread survives panics, and ends only when the sender is dropped.
+        // The threads survive panics, and end only when the sender is dropped.
         let _ = self.jobs.as_ref().map(|jobs| jobs.send(job));
     }
 }
@@ -105,29 +111,37 @@ impl Drop for Background {
 
 struct Shared {
     tree: Arc<Tree>,
+    compactor: Compactor,
+    /// Flushes share this lock while there is enough space for all of them.
+    flushing: RwLock<()>,
     compactions: Mutex<Compactions>,
     changed: Condvar,
     failure: OnceLock<StoreError>,
 }
 
-/// The state of the compaction thread.
+/// The state of the compaction threads.
 #[derive(Default)]
 struct Compactions {
     /// A compaction may be due.
     is_wanted: bool,
-    is_running: bool,
+    /// The number of threads at work.
+    running: usize,
     count: usize,
     /// The store is being closed, or has failed.
     has_ended: bool,
 }
 
 impl Compactions {
+    fn wakes_threads(&self) -> bool {
+        self.is_wanted || self.has_ended
+    }
+
     fn is_busy(&self) -> bool {
-        !self.has_ended && (self.is_wanted || self.is_running)
+        !self.has_ended && (self.is_wanted || self.running > 0)
     }
 }
 
-/// The work of the compaction thread since its start.
+/// The work of the compaction threads since their start.
 #[derive(Clone, Copy)]
 struct Work {
     compactions: usize,
@@ -151,20 +165,30 @@ impl Work {
 }
 
 impl Shared {
-    fn run_flushes(&self, jobs: mpsc::Receiver<Job>) {
+    fn new(tree: Arc<Tree>, compactions: Compactions) -> Shared {
+        Shared {
+            tree,
+            compactor: Compactor::default(),
+            flushing: RwLock::default(),
+            compactions: Mutex::new(compactions),
+            changed: Condvar::new(),
+            failure: OnceLock::new(),
+        }
+    }
+
+    fn run_flushes(&self, jobs: flume::Receiver<Job>) {
         for job in jobs {
             match job {
                 Job::Flush(buffer, progress) => {
                     let flushed = self.work(|tree| {
                         self.wait_for_compactions(tree.uncompacted_flushes());
-                        self.wait_for_room(&buffer, &progress)?;
-                        tree.flush(&buffer)
+                        self.flush_when_it_fits(&buffer, &progress)
                     });
                     progress.end(flushed);
                     self.update(|compactions| compactions.is_wanted = true);
                 }
                 Job::Free(buffer) => {
-                    let mut steps = self.tree.throttle().steps();
+                    let mut steps = self.tree.throttle().steps(0);
                     buffer.free(|| steps.count(0));
                 }
             }
@@ -172,26 +196,39 @@ impl Shared {
     }
 
     fn run_compactions(&self) {
-        let mut compactor = Compactor::new();
         loop {
-            let mut compactions = self.wait_until(|compactions| compactions.is_wanted || compactions.has_ended);
+            let mut compactions = self.wait_until(Compactions::wakes_threads);
             if compactions.has_ended {
                 return;
             }
-            (compactions.is_wanted, compactions.is_running) = (false, true);
+            compactions.is_wanted = false;
+            compactions.running += 1;
             drop(compactions);
             let had_old_views = self.tree.has_old_views();
-            let compacted = self.work(|tree| compactor.work(tree));
+            let wake_another = || self.update(|compactions| compactions.is_wanted = true);
+            let compacted = self.work(|tree| self.compactor.work(tree, wake_another));
             self.update(|compactions| {
-                compactions.is_running = false;
-                compactions.count += 1;
+                compactions.running -= 1;
+                compactions.count += usize::from(compacted == Ok(true));
                 compactions.is_wanted |= compacted == Ok(true);
                 compactions.has_ended |= compacted.is_err();
             });
-            if had_old_views || self.tree.has_old_views() {
-                let is_idle = |compactions: &mut Compactions| !(compactions.is_wanted || compactions.has_ended);
-                let waited = self.changed.wait_timeout_while(self.compactions(), VIEWS_CHECK_EVERY, is_idle);
-                waited.unwrap_or_else(PoisonError::into_inner).0.is_wanted = true;
+            if had_old_views || self.tree.free_old_versions() {
+                self.wait_for_old_versions();
+            }
+        }
+    }
+
+    /// Frees former versions as their reads end, until there is other work. The freed space may allow more.
+    fn wait_for_old_versions(&self) {
+        loop {
+            let is_idle = |compactions: &mut Compactions| !compactions.wakes_threads();
+            let waited = self.changed.wait_timeout_while(self.compactions(), VIEWS_CHECK_EVERY, is_idle);
+            if waited.unwrap_or_else(PoisonError::into_inner).0.wakes_threads() {
+                return;
+            }
+            if !self.tree.free_old_versions() {
+                return self.update(|compactions| compactions.is_wanted = true);
             }
         }
     }
@@ -214,12 +251,15 @@ impl Shared {
 
     /// Waits until a buffer fits on the disk, because a failed flush would end reads, too. Fails if
     /// the flush blocks its handle, which then serves no reads either.
-    fn wait_for_room(&self, buffer: &Buffer, progress: &Progress) -> Result<(), StoreError> {
+    fn flush_when_it_fits(&self, buffer: &Buffer, progress: &Progress) -> Result<(), StoreError> {
         loop {
+            let is_parallel = self.tree.space().for_compaction() >= PARALLEL_FLUSHES_BYTES;
+            let turn = (is_parallel.then(|| self.flushing.read()), (!is_parallel).then(|| self.flushing.write()));
             let room = self.tree.check_room_for(buffer);
             if room.is_ok() || progress.is_awaited() || self.compactions().has_ended {
-                return room;
+                return room.and_then(|()| self.tree.flush(buffer));
             }
+            drop(turn);
             thread::sleep(ROOM_CHECK_EVERY);
         }
     }
@@ -277,9 +317,7 @@ mod tests {
     fn a_flush_goes_on_in_the_middle_of_a_compaction() {
         let directory = tempfile::tempdir().unwrap();
         let store = LsmStore::open(directory.path(), LsmOptions::default()).unwrap();
-        let compactions = Mutex::new(Compactions { is_running: true, ..Compactions::default() });
-        let tree = Arc::clone(&store.tree);
-        let shared = Shared { tree, compactions, changed: Condvar::new(), failure: OnceLock::new() };
+        let shared = Shared::new(Arc::clone(&store.tree), Compactions { running: 1, ..Compactions::default() });
         thread::scope(|scope| {
             let flush = scope.spawn(|| {
                 shared.wait_for_compactions(UNCOMPACTED_SLOWDOWN + 1);

@@ -27,6 +27,8 @@ pub(super) struct Buffer {
     changes: OrdMap<Key, Option<Bytes>>,
     bytes: usize,
     deletes: usize,
+    /// Once these changes are durable, earlier versions refuse the store.
+    pub ends_downgrades: bool,
 }
 
 impl Buffer {

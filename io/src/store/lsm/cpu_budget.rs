@@ -24,6 +24,7 @@ pub(super) struct CpuBudget {
     /// The time at which a step last found that.
     used_at: Mutex<Option<Instant>>,
     uncompacted_flushes: AtomicUsize,
+    garbage_urgency: AtomicUsize,
     /// Each [`FullSpeed`] has a clone.
     full_speed_guards: Arc<()>,
 }
@@ -47,6 +48,11 @@ impl CpuBudget {
         self.uncompacted_flushes.store(flushes, Ordering::Relaxed);
     }
 
+    /// Notes that the garbage which waits for its removal is as urgent as this many uncompacted flushes.
+    pub(super) fn note_garbage(&self, urgency: usize) {
+        self.garbage_urgency.store(urgency, Ordering::Relaxed);
+    }
+
     /// Ends the pauses until the result is dropped.
     pub(super) fn full_speed(&self) -> FullSpeed {
         FullSpeed { _counted: Arc::clone(&self.full_speed_guards) }
@@ -57,7 +63,9 @@ impl CpuBudget {
         if self.is_idle(now) || Arc::strong_count(&self.full_speed_guards) > 1 {
             return Duration::ZERO;
         }
-        let room = UNCOMPACTED_FULL_SPEED.saturating_sub(self.uncompacted_flushes.load(Ordering::Relaxed));
+        let backlog =
+            self.uncompacted_flushes.load(Ordering::Relaxed).max(self.garbage_urgency.load(Ordering::Relaxed));
+        let room = UNCOMPACTED_FULL_SPEED.saturating_sub(backlog);
         (now - began).min(STEP_MAX) * room as u32
     }
 

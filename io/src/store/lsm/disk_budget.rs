@@ -2,7 +2,7 @@
 //!
 //! | work | must leave free |
 //! | --- | --- |
-//! | a compaction by lsm-tree | more than the reserve, so that it never makes the node refuse writes |
+//! | a merge | more than the reserve, so that it never makes the node refuse writes |
 //! | a rewrite, which frees space or is small | enough for deletes; if hardly more is free, a quarter of it |
 //! | a flush that can wait | an eighth of the reserve |
 //! | any other flush | a mebibyte |

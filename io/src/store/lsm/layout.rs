@@ -49,20 +49,16 @@ pub(crate) fn is_own(path: &Path) -> bool {
     }
 }
 
-/// Deletes the tables that the list does not name, and unfinished lists. A flush or a compaction
+/// Deletes the tables that the list does not name, and all other lists. A flush or a compaction
 /// that did not end has left them. The tree must not be open.
 pub(super) fn remove_leftovers(tree: &Path) -> Result<(), StoreError> {
     // A killed process may have replaced the list without a sync. The former list must not return.
     fs::File::open(tree).and_then(|tree| tree.sync_all()).map_err(failed_at(tree))?;
-    let listed: BTreeSet<u64> = Manifest::read(tree)?.tables().map(|table| table.id).collect();
-    remove_tables(tree, |id| !listed.contains(&id))?;
+    let manifest = Manifest::read(tree)?;
+    let listed: BTreeSet<u64> = manifest.tables().map(|table| table.id).collect();
+    remove_files(&tree.join(TABLES), |name| number(name).is_some_and(|id| !listed.contains(&id)))?;
     let is_draft = |name: &str| name.strip_prefix(DRAFT).is_some_and(|random| matches!(random.len(), 0 | 6));
-    remove_files(tree, is_draft)
-}
-
-/// Deletes the tables whose ids are selected.
-pub(super) fn remove_tables(tree: &Path, is_selected: impl Fn(u64) -> bool) -> Result<(), StoreError> {
-    remove_files(&tree.join(TABLES), |name| number(name).is_some_and(&is_selected))
+    remove_files(tree, |name| is_draft(name) || (is_list(name) && name != format!("v{}", manifest.number)))
 }
 
 /// Renames the files of other programs that lsm-tree would refuse or delete when it opens a tree.

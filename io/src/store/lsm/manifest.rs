@@ -1,5 +1,4 @@
-//! The list of a tree's tables. lsm-tree never verifies it, although it deletes each table that the
-//! list lacks, and takes the order of their data from it.
+//! The list of a tree's tables, in the format of lsm-tree, so that earlier versions can open the tree.
 //!
 //! The format (numbers are little-endian):
 //! ```text
@@ -39,9 +38,10 @@ pub(super) struct ListedTable {
 
 /// A verified list.
 pub(super) struct Manifest {
+    /// The number of the last list that was read or begun.
     pub number: u64,
-    /// The runs of each level.
-    pub levels: Vec<Vec<Vec<ListedTable>>>,
+    /// The runs of each level, the newest first.
+    levels: Vec<Vec<Vec<ListedTable>>>,
     /// The names and contents of all sections.
     sections: Vec<(Vec<u8>, Vec<u8>)>,
 }
@@ -64,16 +64,30 @@ impl Manifest {
         self.levels.iter().flatten().flatten()
     }
 
-    /// Makes this the next list of the tree in `directory`, atomically and durably. The tree must
-    /// not be changed until it is opened again.
-    pub(super) fn write_next(&self, directory: &Path) -> io::Result<()> {
-        let (number, list) = (self.number + 1, self.encode()?);
-        let draft = directory.join(DRAFT);
-        write_synced(&list_path(directory, number), &list)?;
-        write_synced(&draft, &encode_current(number, xxh3_128(&list)))?;
+    /// Returns the runs, the oldest first.
+    pub(super) fn runs(&self) -> impl Iterator<Item = &Vec<ListedTable>> {
+        self.levels.iter().flatten().rev()
+    }
+
+    /// Writes the next list of the tree in `directory`, with these runs, the oldest first.
+    pub(super) fn write_next<'a>(
+        &mut self,
+        directory: &'a Path,
+        runs: impl Iterator<Item = Vec<ListedTable>>,
+    ) -> io::Result<Draft<'a>> {
+        // lsm-tree panics over an empty run, and expects several runs only in its first level.
+        let mut runs = runs.filter(|run| !run.is_empty());
+        for (number, level) in self.levels.iter_mut().enumerate().rev() {
+            *level = runs.by_ref().take(if number == 0 { usize::MAX } else { 1 }).collect();
+            level.reverse();
+        }
+        let list = self.encode()?;
+        let path = list_path(directory, self.number + 1);
+        write_synced(&path, &list)?;
+        write_synced(&directory.join(DRAFT), &encode_current(self.number + 1, xxh3_128(&list)))?;
         File::open(directory)?.sync_all()?;
-        fs::rename(draft, directory.join(CURRENT))?;
-        File::open(directory)?.sync_all()
+        self.number += 1;
+        Ok(Draft { directory, number: self.number })
     }
 
     fn decode(number: u64, list: &[u8]) -> Option<Manifest> {
@@ -94,6 +108,23 @@ impl Manifest {
             archive.write_all(if name == SECTION { &tables } else { content })?;
         }
         Ok(archive.into_inner().map_err(io::Error::other)?.into_inner())
+    }
+}
+
+/// A list that is durable, but not in effect yet.
+pub(super) struct Draft<'a> {
+    directory: &'a Path,
+    number: u64,
+}
+
+impl Draft<'_> {
+    /// Makes it the list of its tree, atomically and durably.
+    pub(super) fn commit(self) -> io::Result<()> {
+        fs::rename(self.directory.join(DRAFT), self.directory.join(CURRENT))?;
+        File::open(self.directory)?.sync_all()?;
+        // If the former list remains, the next start deletes it.
+        drop(fs::remove_file(list_path(self.directory, self.number - 1)));
+        Ok(())
     }
 }
 
@@ -166,10 +197,8 @@ fn decode_levels(mut bytes: &[u8]) -> Option<Vec<Vec<Vec<ListedTable>>>> {
 fn encode_levels(levels: &[Vec<Vec<ListedTable>>]) -> io::Result<Vec<u8>> {
     let mut bytes = vec![levels.len().try_into().map_err(io::Error::other)?];
     for level in levels {
-        // lsm-tree panics over an empty run.
-        let runs = || level.iter().filter(|run| !run.is_empty());
-        bytes.put_u8(runs().count().try_into().map_err(io::Error::other)?);
-        for run in runs() {
+        bytes.put_u8(level.len().try_into().map_err(io::Error::other)?);
+        for run in level {
             bytes.put_u32_le(run.len().try_into().map_err(io::Error::other)?);
             for table in run {
                 bytes.put_u64_le(table.id);

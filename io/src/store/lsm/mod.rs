@@ -1,4 +1,4 @@
-//! The default engine `lsm`: an LSM tree on disk, by fjall.
+//! The default engine `lsm`: an LSM tree on disk, made of the tables of fjall's lsm-tree.
 //!
 //! All shards of a node share the tree, and each has its own handle. A handle collects its writes
 //! in a buffer. A flush turns the buffer into tables of the tree, all at once. fjall's journal and
@@ -12,6 +12,8 @@
 //! | [`large_values`] | the parts of very large values |
 //! | [`view`] | reads of one state, from any thread |
 //! | [`tree`] | the tables on disk, and views of them |
+//! | [`version`] | one state of the tables |
+//! | [`separation`] | stores large values apart from their keys |
 //! | [`open`] | creates and opens the files |
 //! | [`layout`] | their names; leftovers, and the files of other programs |
 //! | [`verify`] | verifies them first |
@@ -19,9 +21,8 @@
 //! | [`journal`] | checks and clears the journals that earlier versions wrote |
 //! | [`background`] | the threads that flush buffers and compact tables |
 //! | [`flush`] | a flush in progress |
-//! | [`compactor`] | chooses the next compaction or rewrite |
-//! | [`garbage`] | finds the tables with deleted and overwritten data |
-//! | [`rewrite`] | frees that data, and compacts tables, with little disk space |
+//! | [`writer`] | writes tables, and decides where they end |
+//! | [`compaction`] | merges tables, and removes deleted and overwritten data |
 //! | [`disk_budget`] | the disk space that this work may take |
 //! | [`hidden_api`] | the undocumented items of fjall and lsm-tree |
 //! | [`throttle`] | divides the work into small steps |
@@ -30,29 +31,28 @@
 mod background;
 mod buffer;
 mod cache;
-mod compactor;
+mod compaction;
 mod cpu_budget;
 mod disk_budget;
 mod error;
 mod flush;
 mod gaps;
-mod garbage;
 mod hidden_api;
 mod journal;
 mod large_values;
 mod layout;
 mod manifest;
 mod open;
-mod rewrite;
+mod separation;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod slow_flush_tests;
-#[cfg(test)]
-mod small_disk_tests;
+mod tests;
 mod throttle;
 mod tree;
 mod verify;
+mod version;
 mod view;
+mod writer;
 
 use std::cell::Cell;
 use std::ops::ControlFlow;
@@ -86,6 +86,8 @@ const KEY_BYTES_MAX: usize = u16::MAX as usize;
 const BATCH_BYTES: usize = drey_core::log::BLOCK_BYTES;
 /// A get that takes longer has not found its blocks in the page cache.
 const DISK_WAIT_MIN: Duration = Duration::from_micros(60);
+/// A flush with pauses cannot keep up with a buffer that fills faster than this.
+const PACED_FLUSH_BYTES_PER_SECOND: f64 = 64e6;
 
 /// The limits of the engine's memory and open files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -99,7 +101,7 @@ pub struct LsmOptions {
     pub reserve_bytes: u64,
     /// The maximum size of the blocks that are cached for reading, in bytes.
     pub cache_bytes: u64,
-    /// The memory for the values that a handle has read.
+    /// The memory for the values that were read. All handles share it.
     pub value_cache_bytes: usize,
     /// The maximum number of tables that stay open between two reads.
     pub open_files: usize,
@@ -119,10 +121,9 @@ impl Default for LsmOptions {
 }
 
 impl LsmOptions {
-    /// Returns the defaults for a store whose handles share the memory for values.
-    pub fn for_handles(handles: u32) -> LsmOptions {
-        let (options, handles) = (LsmOptions::default(), handles.max(1) as usize);
-        LsmOptions { value_cache_bytes: options.value_cache_bytes / handles, ..options }
+    /// Returns the defaults. They are the same for any number of handles, because these share the caches.
+    pub fn for_handles(_handles: u32) -> LsmOptions {
+        LsmOptions::default()
     }
 }
 
@@ -172,16 +173,16 @@ impl LsmStore {
     fn start(tree: Tree, options: LsmOptions) -> Result<LsmStore, StoreError> {
         let tree = Arc::new(tree);
         let background = Background::start(&tree).map_err(error::failed)?;
-        Ok(LsmStore::new(Arc::new(background), tree, options))
+        Ok(LsmStore::new(Arc::new(background), tree, ValueCache::new(options.value_cache_bytes), options))
     }
 
     /// Returns another handle of the same store, which sees all that is persisted by now. A handle
     /// must not use a key that another one writes later.
     pub fn handle(&self) -> LsmStore {
-        LsmStore::new(Arc::clone(&self.background), Arc::clone(&self.tree), self.options)
+        LsmStore::new(Arc::clone(&self.background), Arc::clone(&self.tree), self.learned.values.share(), self.options)
     }
 
-    fn new(background: Arc<Background>, tree: Arc<Tree>, options: LsmOptions) -> LsmStore {
+    fn new(background: Arc<Background>, tree: Arc<Tree>, values: ValueCache, options: LsmOptions) -> LsmStore {
         let buffer = Buffer::default();
         LsmStore {
             buffer_bytes_max: tree.space().buffer_bytes(options.buffer_bytes, Arc::strong_count(&background)),
@@ -193,7 +194,7 @@ impl LsmStore {
             written_bytes: 0,
             flush: None,
             flushes_awaited: 0,
-            learned: Arc::new(Learned { values: ValueCache::new(options.value_cache_bytes), gaps: Gaps::default() }),
+            learned: Arc::new(Learned { values, gaps: Gaps::default() }),
             large_values: None,
             batch: 0,
             waits_for_disk: Cell::new(0),
@@ -214,10 +215,16 @@ impl LsmStore {
     /// Begins to flush the buffer, unless it is empty. Waits for the previous flush first.
     fn begin_flush(&mut self) -> Result<(), StoreError> {
         self.wait_for_flush()?;
-        if self.buffer_since.take().is_some() {
+        if let Some(since) = self.buffer_since.take() {
+            let paced_bytes = (PACED_FLUSH_BYTES_PER_SECOND * since.elapsed().as_secs_f64()) as usize;
+            let would_fall_behind = self.buffer.bytes() > paced_bytes.max(tree::BUSY_FLUSH_BYTES);
             self.written_bytes = 0;
             self.adapt_buffer();
-            self.flush = Some(self.background.flush(std::mem::take(&mut self.buffer)));
+            self.tree.note_flush(&self.buffer);
+            let flush = self.flush.insert(self.background.flush(std::mem::take(&mut self.buffer)));
+            if would_fall_behind {
+                flush.unthrottle(self.tree.budget());
+            }
         }
         Ok(())
     }
@@ -336,11 +343,7 @@ impl Store for LsmStore {
         if self.written_bytes >= 2 * self.options.buffer_bytes {
             self.wait_for_flush()?;
         }
-        if !self.is_filled_to(1) {
-            return Ok(());
-        }
-        self.tree.note_full_buffer();
-        self.begin_flush()
+        if self.is_filled_to(1) { self.begin_flush() } else { Ok(()) }
     }
 
     fn writes_at_once(&self) -> bool {
@@ -381,14 +384,26 @@ impl Store for LsmStore {
         Ok(self.flushes_awaited > 0)
     }
 
+    fn note_format(&mut self, format: u16) {
+        if format < separation::FIRST_FORMAT || self.tree.separates_values() {
+            return;
+        }
+        if self.buffer_since.is_some() {
+            self.buffer.ends_downgrades = true;
+        } else if self.flush.is_none() {
+            self.tree.begin_to_separate_values();
+        }
+    }
+
     fn maintain(&mut self) -> Result<(), StoreError> {
         self.poll()?;
         self.tree.note_maintained();
         self.learned.gaps.age();
         // This deletes the tables of views that have closed, and looks for garbage.
         self.background.compact();
-        // A delete frees space only after its flush.
-        let age_max = if self.tree.space().is_low() { Duration::ZERO } else { self.options.buffer_age };
+        // A delete frees space only after its flush, and other handles wait for a new format.
+        let is_urgent = self.tree.space().is_low() || self.buffer.ends_downgrades;
+        let age_max = if is_urgent { Duration::ZERO } else { self.options.buffer_age };
         self.adapt_buffer();
         let is_due = self.flush.is_none() && self.buffer_since.is_some_and(|since| since.elapsed() >= age_max);
         if is_due && self.tree.space().allows_early_flush(self.buffer.bytes()) { self.begin_flush() } else { Ok(()) }

@@ -1,22 +1,17 @@
-//! Opens a store. fjall creates its files, and converts the journals of earlier versions. All other
-//! work is done by fjall's tree, the crate lsm-tree, so earlier versions can still open the files.
+//! Opens a store. fjall creates its files, and converts the journals of earlier versions.
 
 use std::fs::{File, TryLockError};
 use std::io::ErrorKind;
 use std::path::Path;
-use std::sync::Arc;
 
 use drey_core::store::StoreError;
 use fjall::{Database, KeyspaceCreateOptions, PersistMode};
-use lsm_tree::config::{
-    BloomConstructionPolicy, CompressionPolicy, FilterPolicy, FilterPolicyEntry, PartitioningPolicy,
-};
-use lsm_tree::{AnyTree, Cache, CompressionType, Config, DescriptorTable, SequenceNumberCounter};
 
 use super::disk_budget::DiskBudget;
 use super::error::{failed, failed_at};
-use super::layout::{self, DATA_TREE, KEYSPACES, LOCK, OPTIONS_TREE};
-use super::throttle::Throttle;
+use super::hidden_api::TableFiles;
+use super::layout::{self, DATA_TREE, KEYSPACES, LOCK, OPTIONS_TREE, TABLES};
+use super::manifest::Manifest;
 use super::tree::Tree;
 use super::verify::{self, Verify};
 use super::{LsmOptions, hidden_api, journal, manifest};
@@ -53,16 +48,14 @@ pub(super) fn tree(
         lock = self::lock(directory)?;
         journal::clear(directory).map_err(failed_at(directory))?;
     }
-    let opener = Opener {
-        path: directory.join(DATA_TREE).into(),
-        cache: Arc::new(Cache::with_capacity_bytes(options.cache_bytes)),
-        open_files: options.open_files,
-        next_seqno: SequenceNumberCounter::default(),
-        visible_seqno: SequenceNumberCounter::default(),
-        throttle: Arc::new(Throttle::new(space)),
-        _lock: lock,
-    };
-    Tree::open(opener)
+    let path = directory.join(DATA_TREE);
+    if !path.join(TABLES).exists() {
+        private_files::create_dir_for_engine(&path.join(TABLES)).map_err(failed_at(&path))?;
+    }
+    layout::remove_leftovers(&path)?;
+    layout::hide_strays(&path)?;
+    let files = TableFiles::new(std::path::absolute(&path).map_err(failed_at(&path))?, options);
+    Tree::open(files, Manifest::read(&path)?, space, lock).map_err(|error| failed(error).at(path.display()))
 }
 
 /// Deletes the files of flushes and compactions that did not end. Needs no disk space.
@@ -74,47 +67,6 @@ pub(crate) fn remove_leftovers(directory: &Path) -> Result<(), StoreError> {
     let _lock = lock(directory)?;
     verify::tree(&tree, Verify::Needed)?;
     layout::remove_leftovers(&tree)
-}
-
-/// The state of a tree that remains when it is opened again.
-pub(super) struct Opener {
-    pub path: Box<Path>,
-    cache: Arc<Cache>,
-    open_files: usize,
-    pub next_seqno: SequenceNumberCounter,
-    /// All entries below this sequence number are in the latest version.
-    pub visible_seqno: SequenceNumberCounter,
-    pub throttle: Arc<Throttle>,
-    _lock: LockedFile,
-}
-
-impl Opener {
-    /// Opens the tree, whose list must be verified. Deletes the tables that the list does not name.
-    pub(super) fn open(&self) -> Result<AnyTree, StoreError> {
-        use CompressionType::{Lz4, None};
-        layout::remove_leftovers(&self.path)?;
-        layout::hide_strays(&self.path)?;
-        let filter = FilterPolicyEntry::Bloom(BloomConstructionPolicy::BitsPerKey(10.0));
-        let config = Config::new(&self.path, self.next_seqno.clone(), self.visible_seqno.clone())
-            .use_cache(Arc::clone(&self.cache))
-            // A deleted table keeps its space while it is open, so each tree has its own
-            // descriptors.
-            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(self.open_files))))
-            .index_block_partitioning_policy(partitioned())
-            .filter_block_partitioning_policy(partitioned())
-            .filter_policy(FilterPolicy::all(filter))
-            // The first is for rewritten tables, and the second for flushes and the first level.
-            .data_block_compression_policy(CompressionPolicy::new([Lz4, None, Lz4]))
-            .with_compaction_filter_factory(Some(self.throttle.of_compactions()));
-        let tree = config.open().map_err(|error| failed(error).at(self.path.display()))?;
-        self.throttle.follow(&self.path, hidden_api::table_ids(&tree));
-        Ok(tree)
-    }
-}
-
-/// Without partitions, a get in a large store reads the whole filter and index of each table.
-fn partitioned() -> PartitioningPolicy {
-    PartitioningPolicy::all(true)
 }
 
 fn create(directory: &Path) -> fjall::Result<()> {

@@ -1,164 +1,158 @@
-//! The tables on disk: reading, adding and compacting them.
+//! The tables on disk: their present [version](super::version), the views of it, and its changes.
 //!
-//! Each flush and each compaction makes a new version of the tree. A view reads the version of its
-//! sequence number. An old version keeps its files until no view needs it.
+//! A change builds the next version, and makes its list durable. Reads share only the lock under which one pointer is
+//! then replaced. A table that no version has any more is deleted in the background.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, RwLockWriteGuard, Weak};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drey_core::internal::is_read_before_format;
 use drey_core::store::{Read, StoreError, Visit};
-use lsm_tree::compaction::Leveled;
-use lsm_tree::{AbstractTree, AnyTree, Guard, SeqNo};
 
 use super::buffer::Buffer;
+use super::compaction::excess_runs;
 use super::cpu_budget::CpuBudget;
 use super::disk_budget::DiskBudget;
-use super::error::{failed, failed_at, is_lack_of_space};
-use super::hidden_api::{self, Run, Table};
-use super::layout;
+use super::error::{failed, failed_at};
+use super::hidden_api::{Entry, Table, TableFiles};
 use super::manifest::Manifest;
-use super::open::Opener;
-use super::rewrite::{Edit, Rewrite};
 use super::throttle::Throttle;
+use super::version::{Claim, Edit, Version};
+use super::writer::{Output, OutputOptions};
+use crate::files::lock::LockedFile;
 use crate::store::scan_copies;
 
-/// The size of the first level below the flushed tables.
-const FIRST_LEVEL_BYTES: u64 = 256 << 20;
-/// The flushed tables are compacted when there are this many. Each of them slows reads down.
-const FLUSHES_PER_COMPACTION: u8 = 4;
-/// The same for a tree with a full first level. Each compaction writes that level again.
-const FLUSHES_PER_LARGE_COMPACTION: u8 = 8;
-/// Flushed tables of less than this size together are compacted only with each other.
-///
-/// Otherwise, a quiet node would rewrite the whole first level every few minutes.
-const SMALL_FLUSHES_BYTES: u64 = 8 << 20;
-/// The list of tables has one byte for the number of runs of a level, and lsm-tree does not check.
-const RUNS_MAX: usize = u8::MAX as usize;
-/// A store is quiet if no buffer has filled up for this long.
+/// The size of a table, unless the reserve of the disk is small.
+const TABLE_BYTES: u64 = 64 << 20;
+/// A smaller store does not spend CPU time on compressing new data.
+const COMPRESSED_FROM_BYTES: u64 = 256 << 20;
+/// The list of tables has one byte for the number of runs of a level. The rest is for the work in progress.
+const RUNS_MAX: usize = 200;
+/// A store is quiet if it has flushed no buffer of this size for this long.
+pub(super) const BUSY_FLUSH_BYTES: usize = 2 << 20;
 const QUIET_AFTER: Duration = Duration::from_secs(10);
-/// How long new reads wait for those in progress, before the tree is opened again.
-const READS_END_WITHIN: Duration = Duration::from_millis(50);
+
+/// The data between two flushes. A compaction replaces its version by one with the same data, so a view of the
+/// present data keeps no garbage.
+type State = Mutex<Arc<Version>>;
 
 /// The data of all handles that is durable.
 pub(super) struct Tree {
-    /// Each use has a clone, so that the tree is only opened again between uses.
-    files: RwLock<Arc<AnyTree>>,
-    opener: Opener,
-    /// The sequence numbers of the views.
-    views: Mutex<Vec<Weak<SeqNo>>>,
-    /// A flush holds this, and so does work that needs all files of the tree to be known.
-    flushing: Mutex<()>,
-    /// The ids of the latest tables that flushes have written.
-    flushed: Mutex<BTreeSet<u64>>,
-    /// The sequence number of a view that has all flushes.
-    flushed_seqno: AtomicU64,
-    /// The number of times that the tree was opened again.
-    edits: AtomicU64,
-    /// The time at which a full buffer was last flushed.
-    filled_at: Mutex<Option<Instant>>,
+    files: TableFiles,
+    present: Mutex<Arc<State>>,
+    /// Each change holds this lock, and no read takes it.
+    editor: Mutex<Editor>,
+    retired: Mutex<Retired>,
+    throttle: Throttle,
+    next_seqno: AtomicU64,
+    changes: AtomicU64,
+    excess_runs: AtomicUsize,
+    /// The time of the last large flush.
+    busy_at: Mutex<Option<Instant>>,
     is_maintained: AtomicBool,
-    /// Why the tree could not be edited and opened again.
-    broken: OnceLock<StoreError>,
+    separates_values: AtomicBool,
+    _lock: LockedFile,
 }
 
-/// The result of [`Tree::compact`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Compacted {
-    Changed,
-    NoneDue,
-    /// It has not begun, because the disk has too little space.
-    TooLarge,
-    /// It ran out of space, and its files are deleted.
-    GivenUp,
+/// What the changes of a tree share.
+pub(super) struct Editor {
+    manifest: Manifest,
+    /// The claims of the compactions in progress.
+    pub claims: Vec<Claim>,
 }
 
-/// The result of [`Tree::install`].
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Installed {
-    Done,
-    /// Its tables were changed meanwhile. Its files are deleted.
-    Outdated,
-    /// Old views still need the present files, or the disk is full.
-    NotYet,
+/// What reads may still use. The last user of a version deletes files, which must not be a shard.
+#[derive(Default)]
+struct Retired {
+    versions: Vec<Arc<Version>>,
+    states: Vec<Weak<State>>,
 }
 
 impl Tree {
-    pub(super) fn open(opener: Opener) -> Result<Tree, StoreError> {
-        let files = opener.open()?;
-        let seqno = files.get_highest_persisted_seqno().map_or(0, |seqno| seqno + 1);
-        opener.next_seqno.set(seqno);
-        opener.visible_seqno.set(seqno);
+    /// Opens the tables of a verified list.
+    pub(super) fn open(
+        files: TableFiles,
+        manifest: Manifest,
+        space: DiskBudget,
+        lock: LockedFile,
+    ) -> lsm_tree::Result<Tree> {
+        let runs = manifest.runs().map(|run| run.iter().map(|table| files.open(*table)).collect());
+        let version = Version::settled(runs.collect::<lsm_tree::Result<_>>()?, &[]);
+        let last_seqno = version.tables().map(|(_, table)| table.last_seqno()).max().unwrap_or(0);
         Ok(Tree {
-            files: RwLock::new(Arc::new(files)),
-            opener,
-            views: Mutex::default(),
-            flushing: Mutex::default(),
-            flushed: Mutex::default(),
-            flushed_seqno: AtomicU64::new(seqno),
-            edits: AtomicU64::new(0),
-            filled_at: Mutex::default(),
+            files,
+            excess_runs: excess_runs(&version, space.table_bytes(TABLE_BYTES)).into(),
+            present: Mutex::new(Arc::new(State::new(Arc::new(version)))),
+            editor: Mutex::new(Editor { manifest, claims: Vec::new() }),
+            retired: Mutex::default(),
+            throttle: Throttle::new(space),
+            next_seqno: AtomicU64::new(last_seqno + 1),
+            changes: AtomicU64::new(0),
+            busy_at: Mutex::default(),
             is_maintained: AtomicBool::new(false),
-            broken: OnceLock::new(),
+            separates_values: AtomicBool::new(false),
+            _lock: lock,
         })
     }
 
-    pub(super) fn throttle(&self) -> &Arc<Throttle> {
-        &self.opener.throttle
+    pub(super) fn throttle(&self) -> &Throttle {
+        &self.throttle
     }
 
     pub(super) fn budget(&self) -> &CpuBudget {
-        self.throttle().budget()
+        self.throttle.budget()
     }
 
     pub(super) fn space(&self) -> &DiskBudget {
-        self.throttle().space()
+        self.throttle.space()
     }
 
-    /// Returns a reader for which each call uses the latest version.
+    pub(super) fn table_bytes(&self) -> u64 {
+        self.space().table_bytes(TABLE_BYTES)
+    }
+
+    pub(super) fn version(&self) -> Arc<Version> {
+        Arc::clone(&locked(&locked(&self.present)))
+    }
+
+    /// Returns a reader of the present data.
     pub(super) fn latest(&self) -> Reader<'_> {
-        Reader { tree: self, seqno: SeqNo::MAX }
+        Reader { tree: self, version: self.version() }
     }
 
-    /// Returns a view of the present version.
+    /// Returns a view of the present data.
     pub(super) fn view(self: &Arc<Self>) -> TreeView {
-        let mut views = self.views();
-        let seqno = Arc::new(self.opener.visible_seqno.get());
-        views.push(Arc::downgrade(&seqno));
-        TreeView { tree: Arc::clone(self), seqno }
+        TreeView { state: Arc::clone(&locked(&self.present)), tree: Arc::clone(self) }
     }
 
-    /// Returns whether a view was opened before the last flush. It may read what is garbage by now.
+    /// Returns whether a view was opened before the last flush. It keeps all tables of that time.
     pub(super) fn has_old_views(&self) -> bool {
-        self.oldest_needed() < self.flushed_seqno.load(Ordering::Acquire)
-    }
-
-    /// Returns the runs of each level.
-    pub(super) fn levels(&self) -> Vec<Vec<Run>> {
-        hidden_api::levels(&self.files())
+        locked(&self.retired).states.iter().any(|state| state.strong_count() > 0)
     }
 
     /// Returns a number that grows with each change of the tables.
     pub(super) fn changes(&self) -> u64 {
-        self.opener.visible_seqno.get() + self.edits.load(Ordering::Relaxed)
+        self.changes.load(Ordering::Acquire)
     }
 
-    /// Returns the number of flushes that wait for a compaction.
+    /// Returns about the number of flushes that wait for a compaction.
     pub(super) fn uncompacted_flushes(&self) -> usize {
-        self.files().l0_run_count()
-    }
-
-    /// Notes that a buffer is flushed because it is full.
-    pub(super) fn note_full_buffer(&self) {
-        *locked(&self.filled_at) = Some(Instant::now());
+        self.excess_runs.load(Ordering::Relaxed)
     }
 
     pub(super) fn is_quiet(&self) -> bool {
-        locked(&self.filled_at).is_none_or(|filled_at| filled_at.elapsed() >= QUIET_AFTER)
+        locked(&self.busy_at).is_none_or(|busy_at| busy_at.elapsed() >= QUIET_AFTER)
+    }
+
+    /// Notes that a handle begins to flush a buffer.
+    pub(super) fn note_flush(&self, buffer: &Buffer) {
+        if buffer.charged_bytes() >= BUSY_FLUSH_BYTES {
+            *locked(&self.busy_at) = Some(Instant::now());
+        }
     }
 
     /// Notes that the store is in lasting use. The temporary copy of a store keeps its garbage.
@@ -170,206 +164,125 @@ impl Tree {
         self.is_maintained.load(Ordering::Relaxed)
     }
 
+    /// Lets all later flushes and compactions [separate](super::separation) large values.
+    pub(super) fn begin_to_separate_values(&self) {
+        self.separates_values.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn separates_values(&self) -> bool {
+        self.separates_values.load(Ordering::Relaxed)
+    }
+
     /// Returns why a buffer cannot be flushed now, if so.
     pub(super) fn check_room_for(&self, buffer: &Buffer) -> Result<(), StoreError> {
-        if self.space().allows_flush(buffer.bytes()) && self.uncompacted_flushes() < RUNS_MAX {
+        if self.space().allows_flush(buffer.bytes()) && self.version().runs.len() < RUNS_MAX {
             return Ok(());
         }
-        Err(failed_at(&self.opener.path)(io::ErrorKind::StorageFull.into()))
+        Err(failed_at(self.files.tree())(io::ErrorKind::StorageFull.into()))
     }
 
-    /// Adds all changes of a buffer, atomically and durably. Only one thread may call this.
+    /// Adds all changes of a buffer, atomically and durably. Buffers that are flushed at the same time share no key.
     pub(super) fn flush(&self, buffer: &Buffer) -> Result<(), StoreError> {
-        let _flushing = locked(&self.flushing);
-        // The list on disk is newer than this tree, and a flush would overwrite it.
-        if let Some(error) = self.broken.get() {
-            return Err(error.clone());
+        self.write_buffer(buffer).and_then(|edit| self.install(edit, None)).map_err(|error| self.failed(error))?;
+        if buffer.ends_downgrades {
+            self.begin_to_separate_values();
         }
-        let files = self.files();
-        self.ingest(&files, buffer).map_err(|error| self.failed(error))?;
-        self.flushed_seqno.store(self.opener.visible_seqno.get(), Ordering::Release);
-        let tables = self.note_flushed_tables(&files);
-        // The result of this compaction counts as the latest flush, so no flush may run meanwhile.
-        let (count, bytes) = (tables.len(), tables.iter().map(Table::bytes).sum::<u64>());
-        drop(tables);
-        if count >= FLUSHES_PER_COMPACTION.into() && bytes < SMALL_FLUSHES_BYTES.min(self.space().for_rewrite()) {
-            files
-                .compact(hidden_api::compaction_of_level_zero(), self.oldest_needed())
-                .map_err(|error| self.failed(error))?;
-            self.note_flushed_tables(&files);
-        }
-        self.free_old_versions()
+        Ok(())
     }
 
-    fn ingest(&self, files: &AnyTree, buffer: &Buffer) -> lsm_tree::Result<()> {
-        let mut tables = files.ingestion()?;
-        let mut steps = self.throttle().steps();
+    fn write_buffer(&self, buffer: &Buffer) -> lsm_tree::Result<Edit> {
+        let mut output = self.output(OutputOptions { seqno: self.next_seqno(), ..self.output_options() });
+        let mut steps = self.throttle.steps(0);
+        // A table from the meta records to the data of one shard would overlap the data of other shards.
+        let mut cuts_after_meta = buffer.bytes() >= BUSY_FLUSH_BYTES;
         for (key, change) in buffer.iter() {
-            match change {
-                Some(value) => tables.write(key, &value[..])?,
-                None => tables.write_tombstone(key)?,
+            if cuts_after_meta && !is_read_before_format(key) {
+                cuts_after_meta = false;
+                output.cut()?;
             }
-            steps.count(key.len() + change.as_ref().map_or(0, Bytes::len));
+            let entry = Entry::new(key, change.as_deref());
+            steps.count(entry.bytes());
+            output.add(entry)?;
         }
-        tables.finish()
+        Ok(Edit { stacked: <[_; 2]>::from(output.finish()?).into(), ..Edit::default() })
     }
 
-    /// Notes the tables of level 0 as written by flushes, and returns them.
-    fn note_flushed_tables(&self, files: &AnyTree) -> Vec<Table> {
-        let tables = hidden_api::levels(files).first().map_or_else(Vec::new, |level| level.concat());
-        locked(&self.flushed).extend(tables.iter().map(Table::id));
-        tables
-    }
-
-    /// Keeps flushes from ending until the guard is dropped.
-    #[cfg(test)]
-    pub(super) fn block_flushes(&self) -> MutexGuard<'_, ()> {
-        locked(&self.flushing)
-    }
-
-    /// Does the most urgent compaction, if the disk has space for it.
-    pub(super) fn compact(&self) -> Result<Compacted, StoreError> {
-        let files = self.files();
-        let flushes =
-            if files.disk_space() >= FIRST_LEVEL_BYTES { FLUSHES_PER_LARGE_COMPACTION } else { FLUSHES_PER_COMPACTION };
-        // lsm-tree takes the product of both as the size of the first level.
-        let table_bytes = self.space().table_bytes(FIRST_LEVEL_BYTES / u64::from(flushes));
-        let strategy = Leveled::default().with_l0_threshold(flushes).with_table_target_size(table_bytes);
-        if hidden_api::bytes_to_compact(&files, &strategy) > self.space().for_compaction() {
-            return Ok(Compacted::TooLarge);
-        }
-        let before = self.changes();
-        let compaction = || files.compact(Arc::new(strategy), self.oldest_needed());
-        let compacted = self.write_tables(&files, self.space().compaction_floor(), compaction)?;
-        self.free_old_versions()?;
-        Ok(compacted.map_or(Compacted::GivenUp, |()| {
-            if self.changes() > before { Compacted::Changed } else { Compacted::NoneDue }
-        }))
-    }
-
-    /// Lets `write` write the tables of an edit. Returns `None` if it ran out of space.
-    pub(super) fn rewrite<T>(
-        &self,
-        runs: &[Run],
-        write: impl FnOnce(&mut Rewrite<'_>) -> lsm_tree::Result<T>,
-    ) -> Result<Option<T>, StoreError> {
-        let files = self.files();
-        let floor_bytes = self.space().free_bytes().saturating_sub(self.space().for_rewrite());
-        self.write_tables(&files, floor_bytes, || {
-            write(&mut Rewrite { tree: &files, runs, steps: self.throttle().steps() })
-        })
-    }
-
-    /// Runs work that writes tables until only `floor_bytes` are free. Deletes its files if it
-    /// fails, which lsm-tree does not. Returns `None` if it ran out of space.
-    fn write_tables<T>(
-        &self,
-        files: &AnyTree,
-        floor_bytes: u64,
-        work: impl FnOnce() -> lsm_tree::Result<T>,
-    ) -> Result<Option<T>, StoreError> {
-        let first_id = hidden_api::table_ids(files).get();
-        locked(&self.flushed).retain(|id| *id >= first_id);
-        let error = match self.throttle().with_floor(floor_bytes, work) {
-            Ok(done) => return Ok(Some(done)),
-            Err(error) => error,
-        };
-        let _flushing = locked(&self.flushing);
-        let path = &self.opener.path;
-        // Otherwise, the failure came after the list on disk was replaced.
-        if Manifest::read(path)?.number == hidden_api::list_number(files) {
-            // A compaction can also fail after the tree has taken its tables.
-            let listed: BTreeSet<u64> = hidden_api::levels(files).concat().concat().iter().map(Table::id).collect();
-            let flushed = locked(&self.flushed);
-            layout::remove_tables(path, |id| id >= first_id && !flushed.contains(&id) && !listed.contains(&id))?;
-            if is_lack_of_space(&error) {
-                tracing::warn!("gave up compacting the store's files, because the disk has too little space");
-                return Ok(None);
-            }
-        }
-        Err(self.failed(error))
-    }
-
-    /// Writes the edited list of tables, and opens the tree again, which deletes the replaced ones.
-    pub(super) fn install(&self, edit: &Edit) -> Result<Installed, StoreError> {
-        let full_speed = self.budget().full_speed();
-        let _flushing = locked(&self.flushing);
-        drop(full_speed);
-        let path = &self.opener.path;
-        let mut manifest = Manifest::read(path)?;
-        if !edit.apply(&mut manifest) {
-            layout::remove_tables(path, |id| edit.has_written(id))?;
-            return Ok(Installed::Outdated);
-        }
-        // The other views see the same data in the edited tree.
-        if self.has_old_views() || !self.space().allows_flush(0) {
-            return Ok(Installed::NotYet);
-        }
-        let note_broken = |error: &StoreError| drop(self.broken.set(error.clone()));
-        manifest.write_next(path).map_err(failed_at(path)).inspect_err(note_broken)?;
-        let mut files = self.unused_files();
-        // If this fails, the former tree may lack files. Reads must not report that as damage.
-        let opened = self.opener.open().inspect_err(note_broken)?;
-        hidden_api::table_ids(&opened).fetch_max(hidden_api::table_ids(&files).get());
-        let former = std::mem::replace(&mut *files, Arc::new(opened));
-        drop(files);
-        drop(former);
-        self.edits.fetch_add(1, Ordering::Relaxed);
-        Ok(Installed::Done)
-    }
-
-    /// Deletes the tables that were compacted, unless a view needs them.
-    pub(super) fn free_old_versions(&self) -> Result<(), StoreError> {
-        hidden_api::free_old_versions(&self.files(), self.oldest_needed()).map_err(|error| self.failed(error))
-    }
-
-    /// Waits for a moment at which nothing uses the tree, and holds back new uses.
-    fn unused_files(&self) -> RwLockWriteGuard<'_, Arc<AnyTree>> {
-        loop {
-            let files = self.files.write().unwrap_or_else(PoisonError::into_inner);
-            let began = Instant::now();
-            while began.elapsed() < READS_END_WITHIN {
-                if Arc::strong_count(&files) == 1 {
-                    return files;
-                }
-                std::thread::sleep(Duration::from_micros(100));
-            }
-            // A scan may be waiting for a get that it has begun.
-            drop(files);
-            std::thread::sleep(READS_END_WITHIN);
+    pub(super) fn output_options(&self) -> OutputOptions {
+        let may_compress = self.version().bytes() >= COMPRESSED_FROM_BYTES;
+        OutputOptions {
+            seqno: 0,
+            table_bytes: self.table_bytes(),
+            may_compress,
+            splits_stretches: true,
+            keeps_queue_short: self.is_maintained(),
         }
     }
 
-    fn files(&self) -> Arc<AnyTree> {
-        Arc::clone(&self.files.read().unwrap_or_else(PoisonError::into_inner))
+    pub(super) fn output(&self, options: OutputOptions) -> Output<'_> {
+        Output::new(&self.files, options, self.separates_values().then(|| self.next_seqno()))
     }
 
-    fn failed(&self, error: lsm_tree::Error) -> StoreError {
-        self.broken.get().cloned().unwrap_or_else(|| failed(error).at(self.opener.path.display()))
+    fn next_seqno(&self) -> u64 {
+        self.next_seqno.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Returns the lowest sequence number of any present or future view.
-    fn oldest_needed(&self) -> SeqNo {
-        let views = self.views();
-        views.iter().filter_map(Weak::upgrade).fold(self.opener.visible_seqno.get(), |oldest, seqno| oldest.min(*seqno))
+    /// Keeps the version as it is until the guard is dropped.
+    pub(super) fn editor(&self) -> MutexGuard<'_, Editor> {
+        locked(&self.editor)
     }
 
-    /// Locks the list of views, and removes the closed ones.
-    fn views(&self) -> MutexGuard<'_, Vec<Weak<SeqNo>>> {
-        let mut views = locked(&self.views);
-        views.retain(|view| view.strong_count() > 0);
-        views
+    /// Makes an edit durable, and then visible. This ends the claim of a compaction. A flush has none.
+    pub(super) fn install(&self, edit: Edit, claim: Option<&Claim>) -> lsm_tree::Result<()> {
+        let mut editor = self.editor();
+        editor.claims.retain(|other| Some(other) != claim);
+        let former = self.version();
+        let version = Arc::new(former.edited(&edit, &editor.claims));
+        let runs = version.runs.iter().map(|run| run.iter().map(Table::listed).collect());
+        let draft = editor.manifest.write_next(self.files.tree(), runs)?;
+        // After a failure from here on, either list may be the one on disk. So it is final, whatever its kind.
+        edit.added().for_each(|table| table.set_obsolete(false));
+        draft.commit().map_err(io::Error::other)?;
+        edit.removed.iter().for_each(|table| table.set_obsolete(true));
+        edit.added().for_each(|table| table.set_obsolete(false));
+        self.excess_runs.store(excess_runs(&version, self.table_bytes()), Ordering::Relaxed);
+
+        let mut retired = locked(&self.retired);
+        retired.versions.push(former);
+        let mut present = locked(&self.present);
+        if claim.is_some() {
+            *locked(&present) = version;
+        } else {
+            retired.states.push(Arc::downgrade(&present));
+            *present = Arc::new(State::new(version));
+        }
+        self.changes.fetch_add(1, Ordering::Release);
+        Ok(())
+    }
+
+    /// Deletes the tables that were compacted, unless a read needs them. Returns whether any former version remains.
+    pub(super) fn free_old_versions(&self) -> bool {
+        let mut retired = locked(&self.retired);
+        retired.states.retain(|state| state.strong_count() > 0);
+        let unused: Vec<_> = retired.versions.extract_if(.., |version| Arc::strong_count(version) == 1).collect();
+        let remains = !retired.versions.is_empty();
+        drop(retired);
+        drop(unused);
+        remains
+    }
+
+    pub(super) fn failed(&self, error: lsm_tree::Error) -> StoreError {
+        failed(error).at(self.files.tree().display())
     }
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Keeps one version of the tree readable.
+/// Keeps one state of the data readable.
 pub(super) struct TreeView {
+    state: Arc<State>,
     tree: Arc<Tree>,
-    seqno: Arc<SeqNo>,
 }
 
 impl TreeView {
@@ -378,24 +291,20 @@ impl TreeView {
     }
 
     pub(super) fn reader(&self) -> Reader<'_> {
-        Reader { seqno: *self.seqno, ..self.tree.latest() }
+        Reader { tree: &self.tree, version: Arc::clone(&locked(&self.state)) }
     }
 }
 
-/// Reads the tree as it was before a sequence number.
+/// Reads one version of the tree.
 pub(super) struct Reader<'a> {
     tree: &'a Tree,
-    seqno: SeqNo,
+    version: Arc<Version>,
 }
 
 impl Read for Reader<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        Ok(self
-            .tree
-            .files()
-            .get(key, self.seqno)
-            .map_err(|error| self.tree.failed(error))?
-            .map(|value| Bytes::copy_from_slice(&value)))
+        let entry = self.version.get(key).map_err(|error| self.tree.failed(error))?;
+        Ok(entry.map(|entry| Bytes::copy_from_slice(entry.value())))
     }
 
     fn scan(
@@ -409,18 +318,6 @@ impl Read for Reader<'_> {
     }
 
     fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
-        if start >= end {
-            return Ok(());
-        }
-        // The tree is not opened again while this exists.
-        let files = self.tree.files();
-        let mut pairs = files.range(start..end, self.seqno, None);
-        while let Some(pair) = if reverse { pairs.next_back() } else { pairs.next() } {
-            let (key, value) = pair.into_inner().map_err(|error| self.tree.failed(error))?;
-            if visit(&key, &value).is_break() {
-                break;
-            }
-        }
-        Ok(())
+        self.version.scan(start, end, reverse, visit).map_err(|error| self.tree.failed(error))
     }
 }

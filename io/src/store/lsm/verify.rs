@@ -53,7 +53,7 @@ pub(super) fn store(directory: &Path, depth: Verify) -> Result<(), StoreError> {
     }
     let data = directory.join(DATA_TREE);
     tree(&data, depth)?;
-    // A copy of a store without tables may lack their directory. lsm-tree creates it.
+    // A copy of a store without tables may lack their directory. Opening it creates one.
     let mut directories = [data.join(TABLES), data].into_iter().filter(|path| !matches!(path.try_exists(), Ok(false)));
     directories.try_for_each(|path| io_errors::check_writable(&path).map_err(failed_at(&path)))
 }

@@ -2,9 +2,9 @@
 
 use drey_core::operation::{Command, Operation, Reply, Request};
 use drey_core::system::SystemWrite;
+use drey_core::wire::Envelope;
 use drey_core::wire::frame::HEADER_BYTES;
 use drey_core::wire::known_peers::KnownPeers;
-use drey_core::wire::{Envelope, Notice};
 use drey_core::{Error, Input, NodeId, RequestId};
 
 use super::{Process, SUBMIT_TIMEOUT_MS, SUBMITTED};
@@ -134,9 +134,8 @@ impl Process {
             self.send_to_all_shards(&Input::PeerUp(peer, received.format), shared);
         }
         for notice in self.links.take_notices(peer) {
-            let Notice::Task(message) = notice else { continue };
-            let shard = self.shard_of(message.group());
-            self.shards[shard].inbox.task_message(peer, message);
+            let shard = self.shard_of(notice.group());
+            self.shards[shard].inbox.notice(peer, notice);
         }
         for frame in received.frames {
             // The header contains a checksum of the whole frame.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::executor::Round;
+use drey_core::internal::ChunkStart;
 use drey_core::internal::{
     CopyWarning, Effects, Envelope, Output, SpoolJob, StorageDone, StorageJob, StorageRequest, TicketedRead,
 };
@@ -73,12 +74,10 @@ impl Effects for KeepingReads<'_, '_> {
         self.spool_jobs.push(job);
     }
 
-    fn rewind_snapshot(&mut self, ticket: Ticket, chunk: u64) {
+    fn seek_snapshot(&mut self, ticket: Ticket, start: ChunkStart) {
         let EffectRunner { node, number, shared, .. } = self.runner;
-        shared
-            .trace
-            .event_hashed_as(&(ticket, chunk), format_args!("n{node}.{number} -> rewind {ticket} to chunk {chunk}"));
-        self.requests.insert(0, StorageRequest::Rewind(ticket, chunk));
+        shared.trace.event_hashed_as(&(ticket, &start), format_args!("n{node}.{number} -> seek {ticket} to {start:?}"));
+        self.requests.insert(0, StorageRequest::Seek(ticket, start));
     }
 
     fn warn_of_copy(&mut self, warning: CopyWarning) {

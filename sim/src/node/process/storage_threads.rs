@@ -104,7 +104,7 @@ impl Process {
             StorageRequest::Publish => drop(self.shards[number].published_view()),
             StorageRequest::Prepare(entry) => self.shards[number].worker().prepare(entry),
             StorageRequest::LongJob(_) => unreachable!("the request is short"),
-            StorageRequest::Rewind(ticket, chunk) => self.shards[number].worker().rewind_snapshot(ticket, chunk),
+            StorageRequest::Seek(ticket, start) => self.shards[number].worker().seek_snapshot(ticket, start),
         }
     }
 

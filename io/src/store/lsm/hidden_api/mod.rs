@@ -3,25 +3,30 @@
 //!
 //! | item | why no public one does |
 //! | --- | --- |
-//! | `current_version`, `Table`, its index | nothing else tells the keys and sizes of tables |
-//! | `InternalValue` | `flush_to_tables` is public, but takes these |
-//! | `get_version_history_lock` | otherwise, only the next compaction deletes the tables of a closed view |
-//! | `table_id_counter` | nothing else tells which files a compaction writes |
-//! | `PullDown` | no public strategy compacts level 0 with itself |
+//! | `Table`, its `Writer` and its index, `InternalValue` | the public tree chooses its own compactions, and blocks reads while it installs them |
+//! | `Merger`, `MvccStream` | they read several tables as one |
 //! | `Keyspace::tree`, `flush_active_memtable`, `worker_threads_unchecked` | fjall's workers would also compact, whatever the free space |
 
 use std::fs::File;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use fjall::{Database, KeyspaceCreateOptions};
-use lsm_tree::compaction::{Choice, CompactionStrategy, Leveled, PullDown};
+use lsm_tree::config::BloomConstructionPolicy;
+use lsm_tree::merge::Merger;
+use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::block::decoder::ParsedItem;
 use lsm_tree::table::filter::standard_bloom::Builder as Filter;
-use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
-use lsm_tree::{AbstractTree, AnyTree, InternalValue, Result, SeqNo, SequenceNumberCounter, Slice};
+use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle, Writer};
+use lsm_tree::{
+    AbstractTree, Cache, Checksum, CompressionType, DescriptorTable, InternalValue, Result, SeqNo, Slice, ValueType,
+};
 
 use super::manifest::ListedTable;
+use super::{LsmOptions, layout};
+
+const FILTER_BITS_PER_KEY: f32 = 10.0;
 
 /// Tables in the order of their keys, none of which overlap.
 pub(super) type Run = Vec<Table>;
@@ -30,7 +35,7 @@ pub(super) type Run = Vec<Table>;
 #[derive(Clone)]
 pub(super) struct Table(lsm_tree::Table);
 
-/// A value or a tombstone, with its key and its sequence number.
+/// A value, a pointer or a tombstone, with its key and its sequence number.
 pub(super) struct Entry(InternalValue);
 
 /// The place of a block of entries in its table.
@@ -40,6 +45,37 @@ pub(super) struct BlockSpan {
 }
 
 impl Entry {
+    /// Returns an entry that gets the sequence number of its table.
+    pub(super) fn new(key: &[u8], value: Option<&[u8]>) -> Entry {
+        let kind = if value.is_some() { ValueType::Value } else { ValueType::Tombstone };
+        Entry(InternalValue::from_components(key, value.unwrap_or_default(), 0, kind))
+    }
+
+    /// Moves the value to a new entry with another key. Returns this entry as a pointer, and the new one.
+    pub(super) fn into_pointer(mut self, pointer: &[u8], key: &[u8]) -> (Entry, Entry) {
+        let value = std::mem::replace(&mut self.0.value, pointer.into());
+        self.0.key.value_type = ValueType::Indirection;
+        (self, Entry(InternalValue::from_components(key, value, 0, ValueType::Value)))
+    }
+
+    /// Returns a copy that does not keep its block in memory, unless its value is most of that block. A writer holds
+    /// many small entries, and each may come from a block with a large value.
+    pub(super) fn detached(mut self) -> Entry {
+        self.0.key.user_key = self.key().into();
+        if self.value().len() < super::writer::BLOCK_BYTES {
+            self.0.value = self.value().into();
+        }
+        self
+    }
+
+    pub(super) fn is_pointer(&self) -> bool {
+        self.0.key.value_type == ValueType::Indirection
+    }
+
+    pub(super) fn value(&self) -> &[u8] {
+        &self.0.value
+    }
+
     pub(super) fn key(&self) -> &[u8] {
         &self.0.key.user_key
     }
@@ -82,14 +118,50 @@ impl Table {
         ListedTable { id: self.id(), checksum: self.0.checksum().into_u128(), seqno: self.0.global_seqno() }
     }
 
-    /// Returns whether the table has a value or a tombstone with this key.
-    pub(super) fn has(&self, key: &[u8]) -> Result<bool> {
-        Ok(self.0.get(key, SeqNo::MAX, Filter::get_hash(key))?.is_some())
+    pub(super) fn entries(&self) -> u64 {
+        self.0.metadata.item_count
     }
 
-    /// Reads all entries, past the cache. Those with the same key begin with the newest.
-    pub(super) fn entries(&self) -> Result<impl Iterator<Item = Result<Entry>> + use<>> {
-        Ok(self.0.scan()?.map(|entry| entry.map(Entry)))
+    pub(super) fn blocks(&self) -> u64 {
+        self.0.metadata.data_block_count
+    }
+
+    pub(super) fn last_seqno(&self) -> u64 {
+        self.0.get_highest_seqno()
+    }
+
+    /// Returns whether the table has only new entries. These get their sequence number from the list.
+    pub(super) fn is_flushed(&self) -> bool {
+        self.0.global_seqno() > 0
+    }
+
+    pub(super) fn is_compressed(&self) -> bool {
+        self.0.metadata.data_block_compression != CompressionType::None
+    }
+
+    pub(super) fn has_tombstones(&self) -> bool {
+        self.0.tombstone_count() > 0
+    }
+
+    /// Returns whether the index has all keys, and none of them is deleted.
+    pub(super) fn has_one_value_per_block(&self) -> bool {
+        self.0.metadata.item_count == self.blocks() && !self.has_tombstones()
+    }
+
+    /// Sets whether the file is deleted when the last clone of the table is dropped.
+    pub(super) fn set_obsolete(&self, is_obsolete: bool) {
+        self.0.is_deleted.store(is_obsolete, Ordering::Release);
+    }
+
+    /// Returns the newest entry with this key.
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
+        Ok(self.0.get(key, SeqNo::MAX, Filter::get_hash(key))?.map(Entry))
+    }
+
+    /// Returns whether the table has an entry from `first` up to and including `last`.
+    pub(super) fn has_any(&self, first: &[u8], last: &[u8]) -> Result<bool> {
+        let next = self.0.range(Slice::from(first)..).next().transpose()?;
+        Ok(next.is_some_and(|entry| *entry.key.user_key <= *last))
     }
 
     /// Reads the entries with keys above `after`, up to and including `last`.
@@ -118,53 +190,105 @@ impl Table {
     }
 }
 
-/// Returns the runs of each level. Of two entries with one key, the newer is in the earlier run.
-pub(super) fn levels(tree: &AnyTree) -> Vec<Vec<Run>> {
-    let version = tree.current_version();
-    let levels = version.iter_levels();
-    levels.map(|level| level.iter().map(|run| run.iter().cloned().map(Table).collect()).collect()).collect()
+/// Reads the newest entry of each key from `start` up to `end`, through the cache.
+pub(super) fn merged_range<'a>(
+    runs: impl Iterator<Item = &'a [Table]>,
+    start: &'a [u8],
+    end: &'a [u8],
+) -> impl DoubleEndedIterator<Item = Result<Entry>> {
+    let of_table = move |table: &'a Table| Box::new(table.0.range(Slice::from(start)..Slice::from(end)));
+    let runs = runs.filter(|run| !run.is_empty()).map(|run| run.iter().flat_map(of_table));
+    MvccStream::new(Merger::new(runs.collect())).map(|entry| entry.map(Entry))
 }
 
-/// Returns the number of the tree's list of tables.
-pub(super) fn list_number(tree: &AnyTree) -> u64 {
-    tree.current_version().id()
+/// Reads the newest entry of each key, past the cache. Each table is opened when its turn comes.
+pub(super) fn merged_tables(runs: &[Run]) -> impl Iterator<Item = Result<Entry>> {
+    let of_table = |table: &Table| -> Box<dyn Iterator<Item = Result<InternalValue>>> {
+        match table.0.scan() {
+            Ok(entries) => Box::new(entries),
+            Err(error) => Box::new(std::iter::once(Err(error))),
+        }
+    };
+    let entries = Merger::new(runs.iter().map(|run| run.iter().flat_map(of_table)).collect());
+    let mut last_key = Vec::new();
+    entries.map(|entry| entry.map(Entry)).filter(move |entry| {
+        let Ok(entry) = entry else { return true };
+        let is_newest = entry.key() != last_key;
+        entry.key().clone_into(&mut last_key);
+        is_newest
+    })
 }
 
-/// Writes entries to new tables, and syncs them. The tree does not list these tables.
-pub(super) fn write_tables(tree: &AnyTree, entries: impl Iterator<Item = Result<Entry>>) -> Result<Run> {
-    let written = tree.flush_to_tables(entries.map(|entry| entry.map(|entry| entry.0)))?;
-    Ok(written.into_iter().flat_map(|(tables, _)| tables).map(Table).collect())
+/// Creates and opens the tables of a tree, which share their caches.
+pub(super) struct TableFiles {
+    tree: PathBuf,
+    blocks: Arc<Cache>,
+    descriptors: Arc<DescriptorTable>,
+    next_id: AtomicU64,
 }
 
-/// Returns the size of the tables that `strategy` would compact now. It is 0 if it would write
-/// none.
-pub(super) fn bytes_to_compact(tree: &AnyTree, strategy: &Leveled) -> u64 {
-    let version = tree.current_version();
-    let Choice::Merge(input) = strategy.choose(&version, tree.tree_config(), &Default::default()) else { return 0 };
-    let tables = version.iter_tables().filter(|table| input.table_ids.contains(&table.id()));
-    tables.map(|table| Table(table.clone()).bytes()).sum()
+#[derive(Clone, Copy)]
+pub(super) struct TableOptions {
+    pub is_compressed: bool,
+    pub has_filter: bool,
 }
 
-/// Returns the strategy that compacts all tables of level 0 into one run of that level.
-pub(super) fn compaction_of_level_zero() -> Arc<dyn CompactionStrategy> {
-    Arc::new(PullDown(0, 0))
+impl TableFiles {
+    pub(super) fn new(tree: PathBuf, options: LsmOptions) -> TableFiles {
+        TableFiles {
+            tree,
+            blocks: Arc::new(Cache::with_capacity_bytes(options.cache_bytes)),
+            descriptors: Arc::new(DescriptorTable::new(options.open_files)),
+            next_id: AtomicU64::new(0),
+        }
+    }
+
+    /// Returns the directory of the tree.
+    pub(super) fn tree(&self) -> &Path {
+        &self.tree
+    }
+
+    pub(super) fn open(&self, ListedTable { id, checksum, seqno }: ListedTable) -> Result<Table> {
+        self.next_id.fetch_max(id + 1, Ordering::Relaxed);
+        let path = layout::table_path(&self.tree, id);
+        let blocks = Arc::clone(&self.blocks);
+        let descriptors = Some(Arc::clone(&self.descriptors));
+        let checksum = Checksum::from_raw(checksum);
+        let table = lsm_tree::Table::recover(path, checksum, seqno, 0, blocks, descriptors, false, false)?;
+        // The caches and the next list would take it for another table.
+        if table.id() == id { Ok(Table(table)) } else { Err(lsm_tree::Error::Unrecoverable) }
+    }
+
+    /// Begins a table. All listed ones must be open.
+    pub(super) fn create(&self, options: TableOptions) -> Result<(TableWriter, PathBuf)> {
+        let id = self.next_id.fetch_add(1, Ordering::Relaxed);
+        let path = layout::table_path(&self.tree, id);
+        let bits = if options.has_filter { FILTER_BITS_PER_KEY } else { 0.0 };
+        let compression = if options.is_compressed { CompressionType::Lz4 } else { CompressionType::None };
+        // Without partitions, a get in a large store reads the whole filter and index of each table.
+        let writer = Writer::new(path.clone(), id, 0)?
+            .use_partitioned_index()
+            .use_partitioned_filter()
+            .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(bits))
+            .use_data_block_compression(compression);
+        Ok((TableWriter(writer), path))
+    }
 }
 
-/// Deletes the tables that were compacted, unless a view at `needed` or later reads them.
-pub(super) fn free_old_versions(tree: &AnyTree, needed: SeqNo) -> Result<()> {
-    let mut versions = tree.get_version_history_lock();
-    // The last reference deletes the files. That is slow, and all reads need the lock.
-    let _oldest = versions.get_version_for_snapshot(0);
-    let freed = versions.maintenance(&tree.tree_config().path, needed);
-    drop(versions);
-    freed
-}
+/// Takes entries in the order of their keys.
+pub(super) struct TableWriter(Writer);
 
-/// Returns the counter that has the id of the next table.
-pub(super) fn table_ids(tree: &AnyTree) -> SequenceNumberCounter {
-    match tree {
-        AnyTree::Standard(tree) => tree.table_id_counter.clone(),
-        AnyTree::Blob(tree) => tree.index.table_id_counter.clone(),
+impl TableWriter {
+    pub(super) fn write(&mut self, entry: Entry) -> Result<()> {
+        self.0.write(entry.0)
+    }
+
+    /// Syncs the file and its directory. The table is [obsolete](Table::set_obsolete) until a list has it.
+    pub(super) fn finish(self, files: &TableFiles, seqno: u64) -> Result<Option<Table>> {
+        let Some((id, checksum)) = self.0.finish()? else { return Ok(None) };
+        let table = files.open(ListedTable { id, checksum: checksum.into_u128(), seqno })?;
+        table.set_obsolete(true);
+        Ok(Some(table))
     }
 }
 

@@ -3,12 +3,14 @@
 
 use std::fs;
 
+use lsm_tree::AnyTree;
 use lsm_tree::config::PartitioningPolicy;
 use tempfile::TempDir;
 
 use super::*;
 use crate::store::lsm::manifest::Manifest;
 
+/// Opens a tree as earlier versions do.
 fn open(directory: &TempDir, is_partitioned: bool) -> AnyTree {
     let config = lsm_tree::Config::new(directory.path(), Default::default(), Default::default());
     config.index_block_partitioning_policy(PartitioningPolicy::all(is_partitioned)).open().unwrap()
@@ -27,47 +29,33 @@ fn ingest(tree: &AnyTree, keys: std::ops::Range<u32>) {
     table.finish().unwrap();
 }
 
-fn tables(tree: &AnyTree) -> Vec<Table> {
-    levels(tree).concat().concat()
-}
-
-fn files(directory: &TempDir) -> usize {
-    fs::read_dir(directory.path().join("tables")).unwrap().count()
+fn runs(directory: &TempDir) -> Vec<Run> {
+    let files = TableFiles::new(directory.path().into(), LsmOptions::default());
+    let manifest = Manifest::read(directory.path()).unwrap();
+    manifest.runs().map(|run| run.iter().map(|table| files.open(*table).unwrap()).collect()).collect()
 }
 
 #[test]
-fn the_levels_are_those_of_the_list_on_disk_with_the_newest_run_first() {
+fn the_runs_of_a_list_begin_with_the_oldest() {
     let directory = TempDir::new().unwrap();
     let tree = open(&directory, true);
     [0..10, 5..20].into_iter().for_each(|keys| ingest(&tree, keys));
-    let ranges: Vec<_> = tables(&tree).iter().map(|table| [table.first_key(), table.last_key()].concat()).collect();
-    assert_eq!(ranges, [[key(5), key(19)].concat(), [key(0), key(9)].concat()]);
-    let manifest = Manifest::read(directory.path()).unwrap();
-    let listed = |level: &Vec<Run>| level.iter().map(|run| run.iter().map(Table::listed).collect()).collect();
-    assert_eq!(manifest.levels, levels(&tree).iter().map(listed).collect::<Vec<Vec<Vec<ListedTable>>>>());
-    assert_eq!(manifest.number, list_number(&tree));
-}
-
-#[test]
-fn a_list_is_written_as_the_tree_writes_it() {
-    let directory = TempDir::new().unwrap();
-    [0..10, 5..20].into_iter().for_each(|keys| ingest(&open(&directory, true), keys));
-    Manifest::read(directory.path()).unwrap().write_next(directory.path()).unwrap();
-    let list = |name| fs::read(directory.path().join(name)).unwrap();
-    assert_eq!(list("v2"), list("v3"));
-    assert_eq!(list_number(&open(&directory, true)), 3);
+    let describe = |table: &Table| ([table.first_key(), table.last_key()].concat(), table.last_seqno());
+    let tables: Vec<_> = runs(&directory).concat().iter().map(describe).collect();
+    assert_eq!(tables, [([key(0), key(9)].concat(), 0), ([key(5), key(19)].concat(), 1)]);
 }
 
 #[test]
 fn a_table_tells_its_entries_and_its_blocks() {
     for is_partitioned in [false, true] {
         let directory = TempDir::new().unwrap();
-        let tree = open(&directory, is_partitioned);
-        ingest(&tree, 0..20_000);
-        let table = &tables(&tree)[0];
-        assert_eq!([0, 1, 20_000].map(|number| table.has(&key(number)).unwrap()), [true, true, false]);
+        ingest(&open(&directory, is_partitioned), 0..20_000);
+        let runs = runs(&directory);
+        let table = &runs[0][0];
+        assert_eq!([0, 1, 20_000].map(|number| table.get(&key(number)).unwrap().is_some()), [true, true, false]);
+        assert!(table.has_any(&key(7), &key(7)).unwrap() && !table.has_any(&[0; 5], &[0; 6]).unwrap());
         let describe = |entry: Entry| (entry.key().to_vec(), entry.is_tombstone(), entry.bytes());
-        let all: Vec<_> = table.entries().unwrap().map(|entry| describe(entry.unwrap())).collect();
+        let all: Vec<_> = merged_tables(&runs).map(|entry| describe(entry.unwrap())).collect();
         assert_eq!(all[..2], [(key(0).to_vec(), false, 204), (key(1).to_vec(), true, 4)]);
         let (mut by_blocks, mut after, mut bytes) = (Vec::new(), Vec::new(), 0);
         let visit = |block: BlockSpan| {
@@ -82,42 +70,43 @@ fn a_table_tells_its_entries_and_its_blocks() {
     }
 }
 
+/// Earlier versions kept several entries of a key in one table while views needed them.
 #[test]
-fn written_tables_keep_their_sequence_numbers_take_the_next_id_and_are_not_listed() {
+fn only_the_newest_entry_of_a_key_is_read() {
     let directory = TempDir::new().unwrap();
     let tree = open(&directory, true);
-    [0..10, 5..20].into_iter().for_each(|keys| ingest(&tree, keys));
-    let (newest, next_id) = (&tables(&tree)[0], table_ids(&tree).get());
-    let written = write_tables(&tree, newest.entries().unwrap()).unwrap();
-    let seqnos = |table: &Table| table.entries().unwrap().map(|entry| entry.unwrap().0.key.seqno).collect::<Vec<_>>();
-    assert_eq!((seqnos(newest), seqnos(&written[0])), (vec![1; 15], vec![1; 15]));
-    assert_eq!((written[0].id(), tables(&tree).len(), files(&directory)), (next_id, 2, 3));
-    assert!(write_tables(&tree, std::iter::empty()).unwrap().is_empty() && files(&directory) == 3);
+    for table in [[("a", 1), ("a", 2), ("b", 3)], [("b", 4), ("c", 5), ("c", 6)]] {
+        for (key, seqno) in table {
+            tree.insert(key, [seqno as u8], seqno);
+        }
+        tree.flush_active_memtable(0).unwrap();
+    }
+    let runs = runs(&directory);
+    assert_eq!(runs[0][0].0.metadata.item_count, 3);
+    let value = |entry: Result<Entry>| entry.unwrap().value()[0];
+    let range = || merged_range(runs.iter().map(Vec::as_slice), b"a", b"d").map(value);
+    assert!(merged_tables(&runs).map(value).eq([2, 4, 6]) && range().eq([2, 4, 6]) && range().rev().eq([6, 4, 2]));
 }
 
 #[test]
-fn the_size_of_a_compaction_is_known_before_it_begins() {
+fn a_new_table_is_deleted_with_its_last_clone_unless_it_is_kept() {
     let directory = TempDir::new().unwrap();
-    let (tree, strategy) = (open(&directory, true), Leveled::default().with_l0_threshold(3));
-    (0..2).for_each(|_| ingest(&tree, 0..100));
-    assert_eq!(bytes_to_compact(&tree, &strategy), 0);
-    ingest(&tree, 0..100);
-    assert_eq!(bytes_to_compact(&tree, &strategy), tables(&tree).iter().map(Table::bytes).sum::<u64>());
-    tree.compact(Arc::new(strategy), SeqNo::MAX).unwrap();
-    assert_eq!(tables(&tree).len(), 1);
-}
-
-#[test]
-fn level_zero_is_compacted_with_itself_and_its_files_stay_until_they_are_freed() {
-    let directory = TempDir::new().unwrap();
-    let tree = open(&directory, true);
-    (0..3).for_each(|_| ingest(&tree, 0..100));
-    tree.compact(compaction_of_level_zero(), 3).unwrap();
-    assert!(levels(&tree)[0].concat().len() == 1 && tables(&tree)[0].has(&key(1)).unwrap(), "tombstones stay");
-    free_old_versions(&tree, 3).unwrap();
-    assert_eq!(files(&directory), 4);
-    free_old_versions(&tree, 4).unwrap();
-    assert_eq!(files(&directory), 1);
+    drop(open(&directory, true));
+    let files = TableFiles::new(directory.path().into(), LsmOptions::default());
+    for is_kept in [false, true] {
+        let (mut writer, path) = files.create(TableOptions { is_compressed: is_kept, has_filter: is_kept }).unwrap();
+        let (pointer, value) = Entry::new(b"a", Some(b"value")).into_pointer(b"to b", b"b");
+        [pointer, value].into_iter().for_each(|entry| writer.write(entry).unwrap());
+        let table = writer.finish(&files, 7).unwrap().unwrap();
+        assert!(table.get(b"a").unwrap().is_some_and(|entry| entry.is_pointer() && entry.value() == b"to b"));
+        assert!(table.get(b"b").unwrap().is_some_and(|entry| !entry.is_pointer() && entry.value() == b"value"));
+        assert!(table.is_flushed() && table.last_seqno() == 7 && table.is_compressed() == is_kept);
+        if is_kept {
+            table.set_obsolete(false);
+        }
+        drop(table);
+        assert_eq!(path.exists(), is_kept);
+    }
 }
 
 #[test]

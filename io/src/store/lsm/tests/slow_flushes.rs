@@ -14,7 +14,7 @@ fn a_flush_that_hangs_stops_the_writes_to_a_single_key() {
     let tree = Arc::clone(&store.tree);
     let written = AtomicUsize::new(0);
     std::thread::scope(|scope| {
-        let _hang = tree.block_flushes();
+        let _hang = tree.editor();
         store.write(batch()).unwrap();
         store.begin_persist().unwrap();
         assert!(store.is_persisting().unwrap());
@@ -50,7 +50,7 @@ fn a_flush_is_hurried_and_writes_leave_the_shard_long_before_they_wait() {
         };
         let batch =
             |key: u32| WriteSet { changes: [(key.to_string().into(), Some(vec![0; value_bytes].into()))].into() };
-        let hang = tree.block_flushes();
+        let hang = tree.editor();
         store.write(batch(0)).unwrap();
         store.begin_persist().unwrap();
         for key in 1.. {

@@ -9,6 +9,9 @@
 //! difference at the end of the pass, because a replica that is right in one part may be wrong in
 //! another.
 //!
+//! A new leader continues at once where the former one stopped. It does not know the results before that place, so its
+//! pass goes on from the start of the state, and ends there.
+//!
 //! This file has the decisions, `scrub_steps` has the messages and jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +50,8 @@ pub(super) struct Scrub {
     awaited: Option<Part>,
     /// The part that the store reads now.
     reading: Option<Part>,
+    /// The end of the last part that this replica has read, for any leader, unless that was the end of the state.
+    resume_at: Option<Bytes>,
     /// As a leader: the current pass.
     pass: Option<Pass>,
     /// As a leader: when the last pass started.
@@ -62,6 +67,9 @@ pub(super) struct Scrub {
 struct Pass {
     /// The start of the current part.
     position: Bytes,
+    /// The start of the first part, and whether the pass has been at the end of the state.
+    first_position: Bytes,
+    has_wrapped: bool,
     parts: u64,
     /// Replicas that did not answer, and are left out for a while.
     silent: BTreeSet<NodeId>,
@@ -111,12 +119,9 @@ pub(super) struct PartResult {
 }
 
 impl Scrub {
-    /// Takes the awaited part if its entry is among these, and the position of the entry.
-    pub(super) fn take_part_due_among(&mut self, entries: &[Committed]) -> Option<(usize, Part)> {
-        let part = self.awaited.as_ref()?;
-        let is_last = |entry: &Committed| entry.index == part.index && entry.term == part.term;
-        let last = entries.iter().position(is_last)?;
-        Some((last, self.awaited.take()?))
+    /// Takes the awaited part if its entry is among these.
+    pub(super) fn take_part_due_among(&mut self, entries: &[Committed]) -> Option<Part> {
+        self.awaited.take_if(|part| entries.iter().any(|entry| entry.index == part.index && entry.term == part.term))
     }
 
     /// Expects the entry of this part.
@@ -139,6 +144,11 @@ impl Scrub {
         self.reading.take()
     }
 
+    /// Notes where the part after the one that the store has read begins.
+    pub(super) fn note_next(&mut self, next: Option<Bytes>) {
+        self.resume_at = next;
+    }
+
     /// Returns whether this replica still has a part to read.
     pub(super) fn is_busy(&self) -> bool {
         self.awaited.is_some() || self.is_reading()
@@ -153,12 +163,16 @@ impl Scrub {
         let soon_ms = interval_ms.min(FIRST_PASS_MS);
         let begin_ms = match self.begun_ms {
             Some(begun_ms) => begun_ms.saturating_add(if self.has_difference { soon_ms } else { interval_ms }),
+            None if self.resume_at.is_some() => led_since_ms,
             None => led_since_ms + soon_ms,
         };
         if self.pass.is_none() && now_ms >= begin_ms {
             self.begun_ms = Some(now_ms);
+            let position = self.resume_at.clone().unwrap_or_default();
             self.pass = Some(Pass {
-                position: Bytes::new(),
+                first_position: position.clone(),
+                position,
+                has_wrapped: false,
                 parts: 0,
                 silent: BTreeSet::new(),
                 missing: BTreeSet::new(),
@@ -258,18 +272,17 @@ impl Scrub {
             Some(_) => pass.is_undecided = true,
             None => {}
         }
-        let heal = match round.next.flatten() {
-            Some(next) => {
-                pass.position = next;
-                None
-            }
-            None => self.end_pass(now_ms, own),
-        };
+        let next = round.next.flatten();
+        let has_ended_twice = next.is_none() && std::mem::replace(&mut pass.has_wrapped, true);
+        pass.position = next.unwrap_or_default();
+        let is_over = has_ended_twice || (pass.has_wrapped && pass.position >= pass.first_position);
+        let heal = if is_over { self.end_pass(now_ms, own) } else { None };
         PartResult { difference, heal }
     }
 
     fn end_pass(&mut self, now_ms: u64, own: NodeId) -> Option<NodeId> {
         let pass = self.pass.take()?;
+        self.resume_at = None;
         (self.status.previous_bytes, self.status.is_running) = (self.status.bytes, false);
         self.has_difference = !pass.wrong.is_empty() || pass.is_undecided;
         if pass.is_complete {
@@ -322,173 +335,4 @@ fn difference(
 
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    const HOUR_MS: u64 = 3_600_000;
-    const OWN: NodeId = NodeId(1);
-    const ALL: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
-
-    fn of_three(side: &BTreeSet<NodeId>) -> bool {
-        side.len() >= 2
-    }
-
-    /// A leader whose first part is due.
-    fn begun() -> Scrub {
-        let mut scrub = Scrub::default();
-        assert_eq!(scrub.due(0, 0, HOUR_MS), None, "a new leader waits");
-        assert_eq!(scrub.due(FIRST_PASS_MS, 0, HOUR_MS), Some(Bytes::new()));
-        scrub.begin(LogIndex(5), &ALL, |_| true, FIRST_PASS_MS + 100);
-        scrub
-    }
-
-    /// Answers a part for all replicas, and ends it. `next` is the start of the next part.
-    fn part(scrub: &mut Scrub, index: u64, hashes: &[(u64, u64)], next: Option<&'static [u8]>) -> PartResult {
-        scrub.read(LogIndex(index), 10, next.map(Bytes::from_static));
-        hashes.iter().for_each(|&(id, hash)| scrub.answered(NodeId(id), LogIndex(index), hash));
-        scrub.end_part(FIRST_PASS_MS + 100, OWN, of_three)
-    }
-
-    #[test]
-    fn a_pass_goes_from_part_to_part_and_is_repeated() {
-        let mut scrub = begun();
-        let now_ms = FIRST_PASS_MS;
-        assert_eq!(scrub.due(now_ms, 0, HOUR_MS), None, "one part at a time");
-        scrub.read(LogIndex(5), 10, Some(Bytes::from_static(b"k")));
-        scrub.answered(NodeId(4), LogIndex(5), 9);
-        for id in ALL {
-            assert_eq!(scrub.end_part(now_ms, OWN, of_three), PartResult::default());
-            assert_eq!(scrub.due(now_ms, 0, HOUR_MS), None, "not all have answered");
-            scrub.answered(id, LogIndex(5), 7);
-        }
-        assert_eq!(
-            scrub.end_part(now_ms, OWN, of_three),
-            PartResult::default(),
-            "the answer of node 4, which was not asked, does not count"
-        );
-        assert_eq!(scrub.due(now_ms, 0, HOUR_MS).as_deref(), Some(&b"k"[..]));
-        scrub.begin(LogIndex(6), &ALL, |_| true, now_ms + 100);
-        assert_eq!(part(&mut scrub, 6, &[(1, 7), (2, 7), (3, 7)], None), PartResult::default());
-        let status = scrub.status(now_ms + 105);
-        assert_eq!((status.passes, status.previous_bytes, status.is_running), (1, 20, false));
-        assert_eq!((status.finished_ms_ago, status.differences), (Some(5), 0));
-        assert_eq!(scrub.due(now_ms + HOUR_MS - 1, 0, HOUR_MS), None);
-        assert_eq!(scrub.due(now_ms + HOUR_MS, 0, HOUR_MS), Some(Bytes::new()));
-    }
-
-    #[test]
-    fn the_replicas_that_differ_from_a_majority_are_reported() {
-        let judged = |hashes: &[(u64, u64)]| {
-            let mut scrub = begun();
-            let first = part(&mut scrub, 5, hashes, None);
-            if scrub.due(FIRST_PASS_MS + 100, 0, HOUR_MS).is_none() {
-                return first;
-            }
-            assert_eq!(first, PartResult::default(), "it is compared again before it is reported");
-            scrub.begin(LogIndex(5), &ALL, |_| true, FIRST_PASS_MS + 100);
-            part(&mut scrub, 5, hashes, None)
-        };
-        let found = |replicas: &[u64], is_minority, heal: Option<u64>| {
-            let replicas = replicas.iter().copied().map(NodeId).collect();
-            PartResult {
-                difference: Some(Difference { index: LogIndex(5), replicas, is_minority }),
-                heal: heal.map(NodeId),
-            }
-        };
-        assert_eq!(judged(&[(1, 7), (2, 7), (3, 7)]), PartResult::default());
-        assert_eq!(judged(&[(1, 7), (2, 8), (3, 7)]), found(&[2], true, Some(2)));
-        assert_eq!(judged(&[(1, 8), (2, 7), (3, 7)]), found(&[1], true, Some(1)), "the leader itself");
-        assert_eq!(
-            judged(&[(1, 7), (2, 8)]),
-            found(&[1, 2], false, None),
-            "without a majority, it is not known which one is right"
-        );
-        assert_eq!(judged(&[(1, 7), (2, 8), (3, 9)]), found(&[1, 2, 3], false, None));
-        assert_eq!(judged(&[(1, 7)]), PartResult::default());
-    }
-
-    #[test]
-    fn the_end_of_a_pass_decides_which_replica_is_healed() {
-        let (second, third, own) = ([(1, 7), (2, 8), (3, 7)], [(1, 7), (2, 7), (3, 8)], [(1, 8), (2, 7), (3, 7)]);
-        let (none, undecided) = ([(1, 7), (2, 7), (3, 7)], [(1, 7), (2, 8), (3, 9)]);
-        let healed = |parts: &[[(u64, u64); 3]]| {
-            let mut scrub = begun();
-            let mut heal = None;
-            for (at, hashes) in parts.iter().enumerate() {
-                assert_eq!(heal, None, "before the end");
-                if at > 0 {
-                    scrub.begin(LogIndex(5), &ALL, |_| true, FIRST_PASS_MS + 100);
-                }
-                let next: Option<&[u8]> = (at + 1 < parts.len()).then_some(b"k");
-                heal = part(&mut scrub, 5, hashes, next).heal;
-                if *hashes == undecided {
-                    scrub.begin(LogIndex(5), &ALL, |_| true, FIRST_PASS_MS + 100);
-                    heal = part(&mut scrub, 5, hashes, next).heal;
-                }
-            }
-            assert_eq!(
-                scrub.due(FIRST_PASS_MS + FIRST_PASS_MS, 0, HOUR_MS),
-                Some(Bytes::new()),
-                "the next one comes soon"
-            );
-            heal
-        };
-        assert_eq!(healed(&[second, none, second]), Some(NodeId(2)));
-        assert_eq!(
-            healed(&[third, second]),
-            Some(NodeId(2)),
-            "one after the other, from a leader that is right in all parts"
-        );
-        assert_eq!(healed(&[own, none]), Some(OWN));
-        assert_eq!(healed(&[own, second]), None, "another possible leader is wrong, too");
-        assert_eq!(healed(&[second, undecided]), None);
-    }
-
-    #[test]
-    fn a_silent_replica_is_asked_again_after_a_while() {
-        let mut scrub = begun();
-        assert_eq!(part(&mut scrub, 5, &[(1, 7), (2, 7)], Some(b"k")), PartResult::default());
-        assert_eq!(scrub.due(FIRST_PASS_MS + 100, 0, HOUR_MS).as_deref(), Some(&b"k"[..]));
-        let asked = scrub.begin(LogIndex(6), &ALL, |_| true, u64::MAX);
-        assert_eq!(asked, [NodeId(1), NodeId(2)].into());
-        for _ in 0..SILENT_FOR_PARTS {
-            part(&mut scrub, 6, &[(1, 7), (2, 7), (3, 7)], Some(b"k"));
-            scrub.begin(LogIndex(6), &ALL, |_| true, u64::MAX);
-        }
-        assert_eq!(
-            part(&mut scrub, 6, &[(1, 7), (2, 7)], None).heal,
-            None,
-            "the replica that was silent is asked again, and does not answer"
-        );
-        assert_eq!(scrub.status(0).skipped, 1);
-    }
-
-    #[test]
-    fn a_pass_counts_if_a_quorum_compared_each_part() {
-        let mut scrub = begun();
-        part(&mut scrub, 5, &[(1, 7), (2, 7), (3, 7)], Some(b"k"));
-        scrub.begin(LogIndex(6), &ALL, |id| id == OWN, u64::MAX);
-        part(&mut scrub, 6, &[(1, 7)], None);
-        let status = scrub.status(FIRST_PASS_MS);
-        assert_eq!((status.passes, status.skipped, status.is_running), (0, 2, false));
-    }
-
-    #[test]
-    fn a_part_does_not_end_before_the_leader_has_read_it() {
-        let mut scrub = begun();
-        [2, 3].into_iter().for_each(|id| scrub.answered(NodeId(id), LogIndex(5), 7));
-        assert_eq!(scrub.end_part(u64::MAX, OWN, of_three), PartResult::default());
-        assert!(scrub.is_comparing());
-        part(&mut scrub, 5, &[(1, 7)], None);
-        assert_eq!(scrub.status(0).passes, 1);
-    }
-
-    #[test]
-    fn a_pass_ends_with_the_leadership_and_an_interval_of_0_means_never() {
-        assert_eq!(Scrub::default().due(u64::MAX, 0, 0), None);
-        let mut scrub = begun();
-        scrub.stand_down();
-        assert_eq!(scrub.status(0), ScrubStatus::default());
-        assert_eq!(scrub.due(FIRST_PASS_MS, FIRST_PASS_MS, HOUR_MS), None, "a new leader waits again");
-    }
-}
+mod tests;
