@@ -113,7 +113,7 @@ pub mod internal {
     };
     pub use crate::input::Input;
     pub use crate::knobs::Knob;
-    pub use crate::machine::keys::{is_history, is_read_before_format, numbered_prefix};
+    pub use crate::machine::keys::{is_history, is_read_before_format, stretch_prefix};
     #[cfg(feature = "mutations")]
     pub use crate::mutation::switch::set_mutation;
     pub use crate::operation::typed::{

@@ -50,6 +50,8 @@ const DIVERGENT: u8 = 2;
 const STAGED: u8 = b's';
 /// Marks the records of the undo log.
 const UNDO: u8 = b'u';
+/// Marks the replaced values that are filed by version, behind the number of their history.
+pub(super) const BY_VERSION: [u8; 2] = [0, 1];
 
 /// The kind of the state of a bucket's history.
 pub const KIND_HISTORY: u8 = b'a';
@@ -210,13 +212,21 @@ pub(crate) fn generation_of(key: &[u8]) -> Option<u32> {
 }
 
 /// Returns the part of a key of a state up to its data version or its history, if it has one.
-#[doc(hidden)]
-pub fn numbered_prefix(key: &[u8]) -> Option<&[u8]> {
+pub(crate) fn numbered_prefix(key: &[u8]) -> Option<&[u8]> {
     let (_, rest) = take_number(key.strip_prefix(&[STATE])?)?;
     let (kind, rest) = take_number(rest)?.1.split_first()?;
     let (_, rest) = take_number(rest)?;
     let is_numbered = [KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_REPLACED, KIND_LEASES, KIND_HEAP].contains(kind);
     is_numbered.then(|| &key[..key.len() - rest.len()])
+}
+
+/// Returns the prefix of the records that are written in the same pattern as this one: either in the order of their
+/// keys, or at random places. An engine can keep them apart from others.
+#[doc(hidden)]
+pub fn stretch_prefix(key: &[u8]) -> &[u8] {
+    let numbered = numbered_prefix(key).map_or(0, <[u8]>::len);
+    let is_by_version = is_history(key) && key[numbered..].starts_with(&BY_VERSION);
+    &key[..if is_by_version { numbered + BY_VERSION.len() } else { numbered }]
 }
 
 /// Returns whether a key is that of a history's changes or replaced values. Each is written once, and seldom read.

@@ -24,7 +24,7 @@ use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::knobs::Knob;
 use crate::limits::KEY_BYTES_MAX;
 use crate::machine::ValueRecord;
-use crate::machine::keys::{DataPrefix, Generation, StoreRange, put_number, take_number};
+use crate::machine::keys::{BY_VERSION, DataPrefix, Generation, StoreRange, put_number, take_number};
 use crate::name::KeyRange;
 use crate::types::Version;
 
@@ -36,8 +36,7 @@ const HAS_REPLACED: u8 = 4;
 const BEGINS_VERSION: u8 = 8;
 const IS_BY_VERSION: u8 = 16;
 
-/// The beginning of the keys by version, and a bound between them and all escaped keys.
-const BY_VERSION: [u8; 2] = [0, 1];
+/// A bound between the keys by version and all escaped keys.
 const BEFORE_ESCAPED: [u8; 2] = [0, 2];
 
 /// The kind of a change.

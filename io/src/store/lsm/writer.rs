@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use drey_core::internal::numbered_prefix;
+use drey_core::internal::stretch_prefix;
 use lsm_tree::Result;
 
 use super::hidden_api::{Entry, Run, TableFiles, TableOptions, TableWriter};
@@ -103,7 +103,7 @@ impl<'a> RunWriter<'a> {
     fn add(&mut self, entry: Entry) -> Result<()> {
         if self.options.splits_stretches {
             let key = separation::owner(entry.key()).map_or(entry.key(), |(_, key)| key);
-            let prefix = numbered_prefix(key).unwrap_or_default();
+            let prefix = stretch_prefix(key);
             if prefix != self.stretch.prefix || (self.stretch.has_only_tombstones && !entry.is_tombstone()) {
                 self.end_stretch()?;
                 self.stretch.prefix = prefix.to_vec();

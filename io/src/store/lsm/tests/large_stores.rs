@@ -29,10 +29,16 @@ fn history_is_written_once_and_goes_without_a_copy() {
     const CHANGES: u64 = 1_000;
     let disk = SmallDisk::new(1 << 40);
     let mut driven = busy(&disk);
-    let history = |group, versions: Range<u64>| versions.map(move |at| key_of(group, b'h', &at.to_be_bytes()));
+    let by_version = |group, at: u64| key_of(group, b'h', &[&[0, 1], &at.to_be_bytes()[..]].concat());
+    let history = |group, versions: Range<u64>| versions.map(move |at| by_version(group, at));
     let mut compacted = 0;
     for (round, group) in (0..10).flat_map(|round| [(round, 1), (round, 2)]) {
-        let others = [vec![0, 1, group].into(), key_of(group, b'd', b"key"), key_of(group, b's', b"")];
+        let others = [
+            vec![0, 1, group].into(),
+            key_of(group, b'd', b"key"),
+            key_of(group, b'h', b"key"),
+            key_of(group, b's', b""),
+        ];
         let puts = history(group, round * CHANGES..(round + 1) * CHANGES).chain(others);
         driven.flush_keys(puts.zip(0..).map(|(key, seed)| (key, Some(value(seed, 1 << 10)))));
         compacted += compacted_bytes(&mut driven);
