@@ -337,7 +337,9 @@ impl<'a> Applier<'a> {
     ) {
         let new_expiry_ms = new.and_then(|record| record.expiry_ms);
         // A replayed value has no entry, so the write that replaces it cannot rely on one.
-        if (old_expiry_ms != new_expiry_ms || target.has_history) && self.recorder.replayed_ms.is_none() {
+        if (old_expiry_ms != new_expiry_ms || (target.has_history && new_expiry_ms.is_some()))
+            && self.recorder.replayed_ms.is_none()
+        {
             let index = self.machine.generation().expiries(target.data_version);
             let key = &store_key[target.data.len()..];
             if let Some(expiry_ms) = old_expiry_ms {

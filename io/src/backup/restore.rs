@@ -235,7 +235,8 @@ async fn check_format(node: &NodeHandle) -> Result<(), Error> {
 }
 
 async fn check_buckets(node: &NodeHandle, names: &Names, replace: bool) -> Result<(), Error> {
-    for name in names.iter().filter(|_| !replace) {
+    let must_be_free = if replace { &Names::new() } else { names };
+    for name in must_be_free {
         match repeat(START_PATIENCE, is_not_applied, || node.describe_bucket(name.as_bytes().clone())).await {
             Ok(bucket)
                 if *name == BucketName::DEFAULT

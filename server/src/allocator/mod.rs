@@ -20,9 +20,11 @@ static ALLOCATOR: thread_cache::Cached = thread_cache::Cached;
 
 /// How often an idle node returns freed memory.
 const INTERVAL: Duration = Duration::from_secs(1);
-/// A busy node does so only after this many intervals, because it would need the memory again.
-/// Without a delay, each burst would cost system calls.
-const BUSY_INTERVALS: u32 = 2;
+/// A busy node would need the memory again, and pay a page fault for each page. So it waits one interval for each
+/// part of its budget of this size, within these limits.
+const BUDGET_BYTES_PER_INTERVAL: u64 = 512 << 20;
+const BUSY_INTERVALS_MIN: u64 = 2;
+const BUSY_INTERVALS_MAX: u64 = 30;
 /// A node is idle if it uses less CPU time than this in an interval.
 const IDLE_CPU_TIME: Duration = Duration::from_millis(100);
 
@@ -61,7 +63,11 @@ pub(crate) fn return_freed_memory() {
         // SAFETY: the option exists, and other threads read either its old or its new value.
         unsafe { mi_option_set(PURGE_DELAY, PURGE_DELAY_MS) };
         loop {
-            (0..BUSY_INTERVALS).find(|_| cpu_time_in(INTERVAL) < IDLE_CPU_TIME);
+            let is_idle = |_| cpu_time_in(INTERVAL) < IDLE_CPU_TIME;
+            if !(0..BUSY_INTERVALS_MIN).any(is_idle) {
+                let intervals = (drey_io::memory_budget() / BUDGET_BYTES_PER_INTERVAL).min(BUSY_INTERVALS_MAX);
+                (BUSY_INTERVALS_MIN..intervals).any(is_idle);
+            }
             // SAFETY: any thread may call it at any time. It collects this thread's own heap and
             // memory that no thread uses.
             unsafe { mi_collect(true) };

@@ -75,7 +75,10 @@ impl Applier<'_> {
         let collections = self.open_collections(target, write);
         let mut effort = Effort::default();
         let path = self.decide(target, write, &mut effort)?;
-        if self.check_path(target, write, &path)? {
+        // Only its reply could refuse a single put after its change.
+        let is_final = matches!(path.ops[..], [Op::Transaction(TransactionOp::Set { with_previous: false, .. })])
+            && reply_bytes_max >= transaction_ops::RESULT_BYTES;
+        if self.check_path(target, write, &path)? && !is_final {
             self.begin(target);
         }
         let batch = self.start_batch(target);

@@ -18,7 +18,7 @@ use crate::operation::keyspace::{Found, Query, Refusal};
 use crate::operation::{KeyValue, RangeRead, TransactionResult};
 
 /// The size of a result in a reply, without its entries.
-const RESULT_BYTES: usize = 32;
+pub(super) const RESULT_BYTES: usize = 32;
 
 /// How much the ranges of one transaction may remove.
 struct RemovalLimits {

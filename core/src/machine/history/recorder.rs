@@ -265,15 +265,15 @@ impl Applier<'_> {
         target: &TargetBucket,
         recorded_before: u64,
     ) -> Result<(), Error> {
-        // A restore passes through all past states, and writes each current key once more.
-        if !target.has_history || !self.has_bounds() || is_unfinished(target.name) {
+        if !target.has_history || !self.has_bounds() {
             return Ok(());
         }
         let Some(max_bytes) = self.machine.bucket(target.name)?.max_bytes else { return Ok(()) };
         let unwritten = self.recorder.changed.get(target.name).map_or(0, |unwritten| unwritten.bytes);
         let bytes = self.machine.histories[target.name].bytes.saturating_add(unwritten);
         let excused = (self.recorder.bytes - recorded_before).min(max_bytes);
-        if bytes.saturating_sub(excused) / HISTORY_PER_BOUND < max_bytes {
+        // A restore passes through all past states, and writes each current key once more.
+        if bytes.saturating_sub(excused) / HISTORY_PER_BOUND < max_bytes || is_unfinished(target.name) {
             return Ok(());
         }
         Err(Error::QuotaExceeded(format!(

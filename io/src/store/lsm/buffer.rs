@@ -3,6 +3,7 @@
 //! A buffer keeps only the latest change of each key, and shares its value with the write set. Its
 //! map is a persistent B-tree, so a clone costs nothing, and later changes do not affect it.
 
+use std::hint::black_box;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
@@ -20,6 +21,8 @@ const CHANGE_OVERHEAD_BYTES: usize = 120;
 /// A delete counts as this much more. Deletes come in order, which leaves the map's nodes half
 /// empty, and they cannot reuse the memory that the allocator keeps for values.
 const DELETE_SURCHARGE_BYTES: usize = 512;
+/// Values are scattered in memory. A flush touches this many at a time, so that their cache misses overlap.
+const PREFETCHED_VALUES: usize = 32;
 
 /// Changed keys in order, each with its new value. None removes the key.
 #[derive(Clone, Default)]
@@ -60,7 +63,16 @@ impl Buffer {
 
     /// Returns all changes in the order of their keys.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &Option<Bytes>)> {
-        self.changes.iter().map(|(key, change)| (&key[..], change))
+        let mut ahead = self.changes.values();
+        self.changes.iter().enumerate().map(move |(at, (key, change))| {
+            if at.is_multiple_of(PREFETCHED_VALUES) {
+                let values = ahead.by_ref().take(PREFETCHED_VALUES).flatten();
+                black_box(
+                    values.flat_map(|value| [value.first(), value.last()]).flatten().fold(0, |all, byte| all ^ byte),
+                );
+            }
+            (&key[..], change)
+        })
     }
 
     /// Drops the buffer, and calls `freed` after each change.
