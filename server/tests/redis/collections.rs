@@ -247,3 +247,34 @@ fn a_transaction_removes_more_members_than_its_write_could_name() {
     }
     assert_eq!(run_all(&mut client, &["EXEC", "ZCARD set"])[1], ":100");
 }
+
+#[test]
+fn the_payload_of_an_empty_collection_is_refused_and_replaces_nothing() {
+    let cluster = Cluster::start_single();
+    let mut client = connect(&cluster, 0);
+    wait_for(&mut client, "SET key kept", "+OK");
+    // A list, a set, a hash and a sorted set.
+    for payload in [
+        r"\x12\x00\x0a\x00\x69\xf6\x84\x5b\x6a\x1b\xbf\x57",
+        r"\x02\x00\x0a\x00\x3a\xce\x39\x00\x9b\x89\x39\xe8",
+        r"\x04\x00\x0a\x00\x93\x31\x96\xc0\x27\x92\x95\xbf",
+        r"\x05\x00\x0a\x00\x95\x52\xef\x4c\x44\xfa\x74\x33",
+    ] {
+        assert_eq!(client.request(&format!("RESTORE key 0 \"{payload}\" REPLACE")), "-ERR Bad data format");
+    }
+    assert_eq!(client.request("GET key"), "kept");
+}
+
+#[test]
+#[ignore = "it stores 300,000 points"]
+fn the_nearest_points_are_found_among_more_than_a_reply_may_have() {
+    let cluster = Cluster::start_single();
+    let mut client = connect(&cluster, 0);
+    for row in 0..600 {
+        let points: Vec<_> = (0..500).map(|column| format!("0.{column:03} 0.{row:03} {column}-{row}")).collect();
+        wait_for(&mut client, &format!("GEOADD points {}", points.join(" ")), ":500");
+    }
+    let search = "GEOSEARCH points FROMLONLAT 0.1004 0.2002 BYRADIUS 500 km COUNT";
+    assert_eq!(client.request(&format!("{search} 3")), "100-200 101-200 100-201");
+    assert_eq!(client.request(&format!("{search} 1 DESC")), "499-599");
+}

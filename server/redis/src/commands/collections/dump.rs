@@ -86,7 +86,7 @@ fn restore(arguments: &[Bytes], view: &mut Overlay) -> Answer {
         0 => None,
         _ => Some(unit.expiry(&arguments[1], "RESTORE")?),
     };
-    store(view, &key, Payload::open(&arguments[2], BATCH_BYTES_MAX).ok_or(Refusal::WRONG_PAYLOAD)?)?;
+    store(view, &key, &arguments[2])?;
     match expiry {
         Some(Expiry::In(ttl_ms)) => view.expire(&key, Some(ttl_ms)).map(drop)?,
         Some(Expiry::Past) => view.delete(&key).map(drop)?,
@@ -96,7 +96,9 @@ fn restore(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 }
 
 /// Replaces the value of a key.
-fn store(view: &mut Overlay, key: &Key, mut payload: Payload) -> Result<(), Stop> {
+fn store(view: &mut Overlay, key: &Key, dumped: &[u8]) -> Result<(), Stop> {
+    let open = || Payload::open(dumped, BATCH_BYTES_MAX).ok_or(Refusal::WRONG_PAYLOAD);
+    let mut payload = open()?;
     let now_ms = runtime::now().wall_ms;
     let mut part = payload.next_part(now_ms).map_err(refusal)?;
     let mut target = match &part {
@@ -118,6 +120,12 @@ fn store(view: &mut Overlay, key: &Key, mut payload: Payload) -> Result<(), Stop
         }
         part = payload.next_part(now_ms).map_err(refusal)?;
     }
-    // All fields of a hash may have expired.
-    if position == 0 { Ok(view.delete(key).map(drop)?) } else { target.save(view, "restore") }
+    if position > 0 {
+        return target.save(view, "restore");
+    }
+    // All fields of a hash may have expired, but no collection is ever dumped without elements.
+    match open()?.next_part(0).map_err(refusal)? {
+        Content::Elements { elements, .. } if !elements.is_empty() => Ok(view.delete(key).map(drop)?),
+        _ => Err(refusal(Error::Damaged("a collection is empty")).into()),
+    }
 }

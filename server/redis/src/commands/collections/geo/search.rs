@@ -56,13 +56,7 @@ pub(super) fn run(arguments: &[Bytes], view: &mut Overlay, form: Form) -> Answer
     let set = open(view, &arguments[usize::from(form == Form::SearchAndStore)], Kind::SortedSet)?;
     let search = Search::parse(arguments, &set, form)?;
     let mut found = search.find(&set, view)?;
-    // The nearest ones are wanted, unless any will do.
-    match search.is_descending.or((search.count.is_some() && !search.takes_any).then_some(false)) {
-        Some(false) => found.sort_by(|one, other| one.distance.total_cmp(&other.distance)),
-        Some(true) => found.sort_by(|one, other| other.distance.total_cmp(&one.distance)),
-        None => {}
-    }
-    found.truncate(search.count.unwrap_or(usize::MAX));
+    search.keep_wanted(&mut found);
     let Some(destination) = search.destination else {
         return Ok(Value::Array(found.into_iter().map(|found| search.reply(found)).collect()));
     };
@@ -186,11 +180,27 @@ impl<'a> Search<'a> {
                     if self.takes_any && Some(found.len()) == self.count {
                         return Ok(found);
                     }
+                    if self.count.is_some_and(|count| found.len() / 2 >= count) {
+                        self.keep_wanted(&mut found);
+                        room = Room::WHOLE;
+                        found.iter().try_for_each(|kept| room.take_string(kept.member.len()))?;
+                    }
                 }
-                check_count(found.len() as u64)?;
+                check_count(found.len().min(self.count.unwrap_or(usize::MAX)) as u64)?;
             }
         }
         Ok(found)
+    }
+
+    /// Sorts members, and drops those beyond `COUNT`.
+    fn keep_wanted(&self, found: &mut Vec<Found>) {
+        // The nearest ones are wanted, unless any will do.
+        match self.is_descending.or((self.count.is_some() && !self.takes_any).then_some(false)) {
+            Some(false) => found.sort_by(|one, other| one.distance.total_cmp(&other.distance)),
+            Some(true) => found.sort_by(|one, other| other.distance.total_cmp(&one.distance)),
+            None => {}
+        }
+        found.truncate(self.count.unwrap_or(usize::MAX));
     }
 
     fn reply(&self, Found { member, score, distance }: Found) -> Value {
