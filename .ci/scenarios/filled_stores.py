@@ -114,10 +114,12 @@ def free_mib(disks: list[Disk]) -> list[int]:
 
 
 def wait_for_space(data: Data) -> float:
-    """Returns the seconds until all nodes report enough space, or more than FREED_WITHIN_S."""
+    """Returns the seconds until all nodes report enough space and accept writes, or more than FREED_WITHIN_S."""
     began = time.monotonic()
     while time.monotonic() - began <= FREED_WITHIN_S:
-        if all(service.disk_space().level == "enough" for service in data.services):
+        # A leader hears of the space of other members a moment after they report it.
+        if all(service.disk_space().level == "enough" for service in data.services) and all(
+                data.put() for _ in range(20)):
             break
         time.sleep(0.2)
     return time.monotonic() - began
