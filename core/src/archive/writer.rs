@@ -10,6 +10,11 @@ use crate::codec::Codec;
 use crate::operation::typed::{Content, Entry};
 use crate::system::Identities;
 
+/// If a block of this size hardly shrinks, its values are compressed or encrypted already. So many blocks after it
+/// are then stored as they are.
+const SAMPLE_BYTES_MIN: usize = 64 << 10;
+const UNTRIED_BLOCKS: usize = 7;
+
 /// An archive that is being written. Each method returns the next bytes of the archive.
 #[derive(Debug)]
 pub struct Writer {
@@ -17,13 +22,14 @@ pub struct Writer {
     checksum: u64,
     bucket: Count,
     buckets: u64,
+    untried_blocks: usize,
 }
 
 impl Writer {
     /// Starts an archive.
     pub fn start(source: &Source) -> (Writer, Bytes) {
         let (header, checksum) = header();
-        let mut writer = Writer { checksum, bucket: Count::default(), buckets: 0 };
+        let mut writer = Writer { checksum, bucket: Count::default(), buckets: 0, untried_blocks: 0 };
         let mut payload = Vec::new();
         payload.put_u64_le(source.written_ms);
         put_text(&source.cluster, &mut payload);
@@ -115,9 +121,8 @@ impl Writer {
     }
 
     fn block(&mut self, kind: u8, payload: &[u8]) -> Bytes {
-        let compressed = lz4_flex::block::compress_prepend_size(payload);
-        let (compression, payload) =
-            if compressed.len() < payload.len() { (LZ4, &compressed[..]) } else { (UNCOMPRESSED, payload) };
+        let compressed = self.compress(payload);
+        let (compression, payload) = compressed.as_deref().map_or((UNCOMPRESSED, payload), |bytes| (LZ4, bytes));
         let mut block = Vec::with_capacity(BLOCK_HEADER_BYTES + payload.len());
         block.put_u32_le(payload.len() as u32);
         block.put_slice(&[kind, compression, 0, 0]);
@@ -125,6 +130,19 @@ impl Writer {
         block.put_u64_le(self.checksum);
         block.put_slice(payload);
         block.into()
+    }
+
+    /// Returns the compressed payload, if it is worth a try and turns out smaller.
+    fn compress(&mut self, payload: &[u8]) -> Option<Vec<u8>> {
+        if self.untried_blocks > 0 {
+            self.untried_blocks -= 1;
+            return None;
+        }
+        let compressed = lz4_flex::block::compress_prepend_size(payload);
+        if payload.len() >= SAMPLE_BYTES_MIN && compressed.len() > payload.len() - payload.len() / 32 {
+            self.untried_blocks = UNTRIED_BLOCKS;
+        }
+        (compressed.len() < payload.len()).then_some(compressed)
     }
 }
 

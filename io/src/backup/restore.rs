@@ -346,7 +346,7 @@ impl Restoration<'_> {
                 writes.begin(self.node, command).await?;
             }
         }
-        writes.wait(0).await?;
+        writes.finish().await?;
         // The replay of a history gives the bucket another version of its creation.
         self.unfinished.extend(writes.replayed.map(|bucket| (name.clone(), bucket)));
         Ok(keys)

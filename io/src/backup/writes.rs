@@ -5,18 +5,20 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use drey_core::Error;
-use drey_core::internal::{Command, Operation, Reply, Write};
+use drey_core::internal::{Command, Cost, Operation, Reply, Write};
 use drey_core::operation::BucketInfo;
 
 use super::repeat::{PATIENCE, is_temporary, repeat};
 use crate::node::handle::NodeHandle;
 
-/// How many batches are written at the same time.
-const BATCHES_MAX: usize = 16;
+/// The next write waits while those in flight take this much memory. A smaller one counts as a full batch.
+const IN_FLIGHT_BYTES_MAX: usize = 12 << 20;
+const WRITE_BYTES_MIN: usize = 256 << 10;
 
 struct Pending {
     /// It must be applied before any later write.
     is_ordered: bool,
+    bytes: usize,
     reply: Pin<Box<dyn Future<Output = Result<Reply, Error>>>>,
 }
 
@@ -32,16 +34,17 @@ impl Writes {
     pub(super) async fn begin(&mut self, node: &NodeHandle, command: Command) -> Result<(), Error> {
         self.wait_until(|pending| !pending.iter().any(|write| write.is_ordered)).await?;
         let is_ordered = !matches!(command.write, Write::Batch { .. });
+        let bytes = Cost::of(&command).memory_bytes().max(WRITE_BYTES_MIN);
         let node = node.clone();
         let operation = Operation::Write(command);
         let reply = async move { repeat(PATIENCE, is_temporary, || node.perform(operation.clone())).await };
-        self.pending.push(Pending { is_ordered, reply: Box::pin(reply) });
-        self.wait(BATCHES_MAX - 1).await
+        self.pending.push(Pending { is_ordered, bytes, reply: Box::pin(reply) });
+        self.wait_until(|pending| pending.iter().map(|write| write.bytes).sum::<usize>() < IN_FLIGHT_BYTES_MAX).await
     }
 
-    /// Waits until at most `max` writes are in flight.
-    pub(super) async fn wait(&mut self, max: usize) -> Result<(), Error> {
-        self.wait_until(|pending| pending.len() <= max).await
+    /// Waits until no write is in flight.
+    pub(super) async fn finish(&mut self) -> Result<(), Error> {
+        self.wait_until(<[Pending]>::is_empty).await
     }
 
     async fn wait_until(&mut self, holds: impl Fn(&[Pending]) -> bool) -> Result<(), Error> {

@@ -51,6 +51,8 @@ impl ScratchStore {
 impl Values {
     /// Replaces the large values of a batch by their places.
     fn append(&self, batch: &mut WriteSet, end: &mut u64) -> io::Result<()> {
+        #[cfg(target_os = "linux")]
+        let start = *end;
         let mut file = BufWriter::with_capacity(WRITTEN_AT_ONCE_BYTES, &self.file);
         for value in batch.changes.values_mut().flatten().filter(|value| value.len() >= VALUE_BYTES_MIN) {
             file.write_all(value)?;
@@ -58,7 +60,11 @@ impl Values {
             *end += value.len() as u64;
             *value = [&self.mark, place.as_flattened()].concat().into();
         }
-        file.flush()
+        file.flush()?;
+        // This starts the writeback, while the disk is idle. Later, the syncs of a node on the same disk would wait for it.
+        #[cfg(target_os = "linux")]
+        let _ = rustix::fs::fadvise(&self.file, start, None, rustix::fs::Advice::DontNeed);
+        Ok(())
     }
 
     /// Returns the value at a place, or none if the engine has the value itself.
