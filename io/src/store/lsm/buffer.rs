@@ -3,7 +3,6 @@
 //! A buffer keeps only the latest change of each key, and shares its value with the write set. Its
 //! map is a persistent B-tree, so a clone costs nothing, and later changes do not affect it.
 
-use std::hint::black_box;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
@@ -13,6 +12,8 @@ use smallvec::SmallVec;
 
 use crate::store::scan_copies;
 
+use super::prefetch::prefetch;
+
 /// Most keys lie in the nodes of the tree, so that a search follows no pointers to them.
 pub(super) type Key = SmallVec<[u8; 40]>;
 
@@ -21,8 +22,8 @@ const CHANGE_OVERHEAD_BYTES: usize = 120;
 /// A delete counts as this much more. Deletes come in order, which leaves the map's nodes half
 /// empty, and they cannot reuse the memory that the allocator keeps for values.
 const DELETE_SURCHARGE_BYTES: usize = 512;
-/// Values are scattered in memory. A flush touches this many at a time, so that their cache misses overlap.
-const PREFETCHED_VALUES: usize = 32;
+/// A flush announces its values so far ahead.
+const PREFETCHED_VALUES: usize = 4;
 
 /// Changed keys in order, each with its new value. None removes the key.
 #[derive(Clone, Default)]
@@ -63,14 +64,9 @@ impl Buffer {
 
     /// Returns all changes in the order of their keys.
     pub(super) fn iter(&self) -> impl Iterator<Item = (&[u8], &Option<Bytes>)> {
-        let mut ahead = self.changes.values();
-        self.changes.iter().enumerate().map(move |(at, (key, change))| {
-            if at.is_multiple_of(PREFETCHED_VALUES) {
-                let values = ahead.by_ref().take(PREFETCHED_VALUES).flatten();
-                black_box(
-                    values.flat_map(|value| [value.first(), value.last()]).flatten().fold(0, |all, byte| all ^ byte),
-                );
-            }
+        let mut ahead = self.changes.values().skip(PREFETCHED_VALUES);
+        self.changes.iter().map(move |(key, change)| {
+            ahead.next().into_iter().flatten().for_each(|value| prefetch(value));
             (&key[..], change)
         })
     }

@@ -18,6 +18,7 @@ use quick_cache::unsync::Cache;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::buffer::Key;
+use super::prefetch::prefetch;
 
 /// About the memory that a pair needs in addition to its key and value.
 const PAIR_OVERHEAD_BYTES: usize = 150;
@@ -77,6 +78,8 @@ impl ValueCache {
     pub(super) fn get(&self, key: &[u8], batch: u64) -> Option<Option<Bytes>> {
         let (part, _) = self.part_and_stripe(key);
         let cached = part.get(key).filter(|cached| cached.handle == self.handle && cached.since <= batch)?;
+        // The clone waits for the count of references, which is in another place.
+        cached.value.iter().for_each(|value| prefetch(value));
         Some(cached.value.clone())
     }
 

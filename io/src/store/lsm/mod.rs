@@ -8,6 +8,7 @@
 //! | --- | --- |
 //! | [`buffer`] | the changes in memory |
 //! | [`cache`] | the values that were read |
+//! | [`prefetch`] | loads values into the CPU's cache |
 //! | [`gaps`] | the ranges of deleted keys that scans skip |
 //! | [`large_values`] | the parts of very large values |
 //! | [`view`] | reads of one state, from any thread |
@@ -43,6 +44,7 @@ mod large_values;
 mod layout;
 mod manifest;
 mod open;
+mod prefetch;
 mod separation;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
