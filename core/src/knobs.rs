@@ -30,7 +30,7 @@ knobs! {
     BalancedTasks: "The size below which rounds are not balanced.";
     FencedRounds: "The rounds that have a fence after one has needed it.";
     WritingRounds: "The rounds with effects after which an executor skips the read index.";
-    RoundsBeforeRest: "The rounds after which a stand-in rests.";
+    RoundsBeforeRest: "The rounds after which a stand-in rests, and those that are not logged after a refusal.";
     CallWindow: "The calls that a node's session may have in progress.";
     IdleSessions: "The sessions that a node keeps without calls.";
     ExpiredPerEntry: "The keys, and the leases, that one entry lets expire.";

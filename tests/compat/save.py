@@ -137,6 +137,11 @@ def write_collections(scene: Scene) -> dict[str, str]:
     # Small changes stay in the buffers of pages.
     for number in map(str, range(0, KEYS, 3)):
         client.pipeline([("HSET", "hash", f"{number}.", "short"), ("ZADD", "zset", number, "moved")])
+    # Since format 18, the log has these as operations.
+    for number in map(str, range(KEYS)):
+        client.pipeline([("LPUSH", "list", number), ("RPUSH", "list", number, "last"), ("LPOP", "list"),
+                         ("RPOP", "list"), ("SADD", "set", number), ("HSET", "hash", "logged", number),
+                         ("ZADD", "zset", number, "logged")])
     for line in ("SETBIT bitmap 1000000 1", "LTRIM list 1 -2", "XGROUP CREATE stream all 0",
                  "XREADGROUP GROUP all one COUNT 3 STREAMS stream >"):
         client.call(*line.split())

@@ -39,6 +39,11 @@ impl Head {
         Head { kind, tables: (0..kind.tables()).map(|_| Arc::new(Page::new(0))).collect(), sweep_ms: None }
     }
 
+    /// Moves the head out of its place, which must get it back before any other use.
+    pub(crate) fn take(&mut self) -> Head {
+        Head { tables: std::mem::take(&mut self.tables), ..*self }
+    }
+
     /// Gives a hash its further tables at their first edit.
     pub(super) fn provide(&mut self, table: usize) {
         if self.kind == Kind::Hash && (DEADLINES..=SCHEDULE).contains(&table) {

@@ -7,6 +7,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::{Buf, Bytes};
 
 pub use super::field_expiry::FieldExpiry;
+pub use super::operation::{Answer, ITEMS_MAX, Operation, Origin, POPPED_BYTES_MAX, ProgramBuilder, Returned, Verb};
 pub use super::spill::SpillSpace;
 use super::stream::Id;
 use super::{Cell, Collection, ELEMENTS, Pages, Result, Scored, bitmap, sorted_set};

@@ -6,7 +6,8 @@
 //! pages.
 //!
 //! A [task](crate::executor) changes a [`Collection`] in memory. The log gets its *edits*, on the
-//! condition that the head still has its version. Each replica repeats them with the same code.
+//! condition that the head still has its version. Each replica repeats them with the same code. Only an `operation` can
+//! go into the log as it is.
 //!
 //! - `page` and `head` have the stored bytes, `edit` those in the log, and `tree` the algorithms.
 //!   A `change` is an edit that can wait in an inner page, and `spill` bounds the memory of edited pages;
@@ -23,6 +24,7 @@ mod fields;
 pub(crate) mod head;
 #[doc(hidden)]
 pub mod internal;
+pub(crate) mod operation;
 pub(crate) mod page;
 mod part;
 pub(crate) mod parts;

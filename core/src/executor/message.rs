@@ -7,6 +7,7 @@
 //! 2  its error: as `machine::reply` has it
 //! 3  it cannot run there: nothing
 //! 4  the task of a waiter: since us u64 | number u64 | as 0
+//! 5  a task with operations, since format 18: as 0
 //! ```
 
 use bytes::{BufMut, Bytes};
@@ -25,6 +26,7 @@ const REPLY: u8 = 1;
 const ERROR: u8 = 2;
 const UNSUPPORTED: u8 = 3;
 const TASK_OF_WAITER: u8 = 4;
+const TASK_WITH_OPERATIONS: u8 = 5;
 
 /// A task on its way to the leader, or its outcome on the way back.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -63,7 +65,11 @@ impl Message {
         out.put_u64_le(self.attempt);
         match &self.content {
             Content::Task { task, id, deadline_in_ms } => {
-                out.put_u8(task.waiter.map_or(TASK, |_| TASK_OF_WAITER));
+                out.put_u8(match task.waiter {
+                    Some(_) => TASK_OF_WAITER,
+                    None if task.has_operations => TASK_WITH_OPERATIONS,
+                    None => TASK,
+                });
                 task.waiter.iter().for_each(|waiter| waiter.put(out));
                 put_id(*id, out);
                 out.put_u64_le(*deadline_in_ms);
@@ -88,12 +94,13 @@ impl Message {
         let mut input = Cursor::new(bytes);
         let (origin, attempt) = (NodeId(input.u64()?), input.u64()?);
         let content = match input.u8()? {
-            kind @ (TASK | TASK_OF_WAITER) => {
+            kind @ (TASK | TASK_OF_WAITER | TASK_WITH_OPERATIONS) => {
                 let waiter = (kind == TASK_OF_WAITER).then(|| Waiter::take(&mut input, 0)).transpose()?;
                 let (id, deadline_in_ms, owner) = (take_id(&mut input)?, input.u64()?, Owner(input.u64()?));
                 let task = Task {
                     extra_ms: 0,
                     settle_ms: 0,
+                    has_operations: kind == TASK_WITH_OPERATIONS,
                     bucket: take_bucket(&mut input)?,
                     owner,
                     program: bounded_rest(input, TASK_BYTES_MAX)?,

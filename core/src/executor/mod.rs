@@ -16,6 +16,7 @@
 pub mod internal;
 pub(crate) mod message;
 mod meter;
+mod operations;
 pub mod overlay;
 pub(crate) mod predecessor;
 pub(crate) mod round;
@@ -55,12 +56,16 @@ pub struct Task {
     /// How long after its deadline its node still tries to learn the outcome. No attempt begins in that time.
     #[doc(hidden)]
     pub settle_ms: u64,
+    /// Whether the program consists of operations on collections. An interpreter passes it to
+    /// [`internal::run_operations`], unless the leader logs it as it is.
+    #[doc(hidden)]
+    pub has_operations: bool,
 }
 
 impl Task {
     /// Creates a task.
     pub fn new(bucket: BucketName, owner: Owner, program: Bytes) -> Task {
-        Task { bucket, owner, program, waiter: None, extra_ms: 0, settle_ms: 0 }
+        Task { bucket, owner, program, waiter: None, extra_ms: 0, settle_ms: 0, has_operations: false }
     }
 }
 

@@ -208,7 +208,9 @@ impl Round {
         let bytes = round.run_tasks(size, &mut overlay, interpreter).map_err(|error| round.failure = Some(error));
         round.woken = overlay.take_woken();
         round.write.receipts.default_ttl_ms = overlay.assumed_default_ttl_ms().filter(|_| format >= FORMAT_WITH_BOUNDS);
-        if let (Ok(Some(bytes)), Moment::Present(clock_ms), FORMAT_WITH_BOUNDS..) = (bytes, moment, format) {
+        if let (Ok(Some(bytes)), Moment::Present(clock_ms) | Moment::BeforeWrite(clock_ms), FORMAT_WITH_BOUNDS..) =
+            (bytes, moment, format)
+        {
             round.effects = overlay.take_effects(clock_ms, bytes);
         }
         round.waiters = overlay.waiters;

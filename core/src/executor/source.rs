@@ -59,6 +59,9 @@ pub(super) struct ViewHead {
 pub(crate) enum Moment {
     /// The time at which it begins. Keys exist until the view has seen them expire.
     Present(u64),
+    /// The same for a round that counts only if its write succeeds. That write is later, so it would lose against a key
+    /// that has expired by now. Such a key does not exist, which the write compares.
+    BeforeWrite(u64),
     /// The time with which its write will be stamped. Keys that expire until then do not exist.
     Future(u64),
 }
@@ -66,7 +69,7 @@ pub(crate) enum Moment {
 impl Moment {
     fn clock_ms(self) -> u64 {
         match self {
-            Moment::Present(clock_ms) | Moment::Future(clock_ms) => clock_ms,
+            Moment::Present(clock_ms) | Moment::BeforeWrite(clock_ms) | Moment::Future(clock_ms) => clock_ms,
         }
     }
 }
@@ -329,7 +332,11 @@ impl Source {
         }
         let record = match self.moment {
             Moment::Present(_) => record,
-            Moment::Future(clock_ms) => record.filter(|record| record.lives_at(clock_ms)),
+            // A history lets its keys expire one after the other.
+            Moment::BeforeWrite(_) if catalog.has_history(bucket) => record,
+            Moment::BeforeWrite(clock_ms) | Moment::Future(clock_ms) => {
+                record.filter(|record| record.lives_at(clock_ms))
+            }
         };
         let expiry_ms = record.as_ref().and_then(|record| record.expiry_ms);
         reads.first_expiry_ms = reads.first_expiry_ms.into_iter().chain(expiry_ms).min();

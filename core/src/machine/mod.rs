@@ -79,7 +79,9 @@ pub use state::Machine;
 
 pub use applier::Failure;
 pub(crate) use apply::Replies as TypedReplies;
-pub(crate) use collections::{ElementScan, StoredPages, check_heap_record, deletions, visit_parts};
+pub(crate) use collections::{
+    ElementScan, LoggedReplies, LoggedRound, StoredPages, check_heap_record, deletions, visit_parts,
+};
 pub(crate) use feed::{RecentChange, Watch};
 pub(crate) use fields::{put_key, take_bucket, take_key};
 pub(crate) use functions::check_functions_record;

@@ -38,9 +38,11 @@ impl Write {
             // The writes of leases change when keys expire.
             Write::Expire { .. } | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => "expire",
             Write::Batch { .. } | Write::Load { .. } | Write::Replicate { .. } => "batch",
-            Write::Txn { .. } | Write::Transaction(_) | Write::Edits(_) | Write::Keyspace(Of::Transaction { .. }) => {
-                "txn"
-            }
+            Write::Txn { .. }
+            | Write::Transaction(_)
+            | Write::Edits(_)
+            | Write::LoggedRound(_)
+            | Write::Keyspace(Of::Transaction { .. }) => "txn",
             Write::DeleteRange { .. } => "delete_range",
             Write::OpenSession => "open_session",
             Write::CreateBucket { .. } | Write::CreateWithHistory { .. } | Write::Keyspace(Of::Create { .. }) => {
@@ -84,6 +86,7 @@ impl Write {
             | Write::OpenSession
             | Write::Transaction(_)
             | Write::Edits(_)
+            | Write::LoggedRound(_)
             | Write::Load { .. }
             | Write::Replicate { .. }
             | Write::SetFunctions { .. }
@@ -124,6 +127,7 @@ impl Write {
                 in_bucket_if(edits.adds_data)
             }
             Write::Replicate { step, .. } => in_bucket_if(matches!(step, ReplicationStep::Load { .. })),
+            Write::LoggedRound(round) => in_bucket_if(round.adds_data),
             Write::Keyspace(Of::Import { step, .. }) => {
                 in_bucket_if(matches!(step, ImportStep::Keys { .. } | ImportStep::Changes(_)))
             }
@@ -162,6 +166,7 @@ impl Write {
             | Write::Compact { .. }
             | Write::Replay { .. }
             | Write::Edits(_)
+            | Write::LoggedRound(_)
             | Write::Load { .. }
             | Write::Replicate { .. }
             | Write::SetFunctions { .. }

@@ -9,6 +9,7 @@ use super::typed::{ReadOp, Reply};
 use super::{Moment, Transaction};
 use crate::collection::Edits;
 use crate::collection::parts::Parts;
+use crate::machine::LoggedRound;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::replication::{ReplicationStep, Token};
 use crate::placement::{SYSTEM_GROUP, group_of};
@@ -234,6 +235,8 @@ pub enum Write {
     Keyspace(KeyspaceWrite),
     /// The write of a round that uses collections. Returns [`Reply::Txn`] without results.
     Edits(Edits),
+    /// The write of a round whose operations each replica runs. Returns [`Reply::Task`] with all their replies.
+    LoggedRound(LoggedRound),
     /// Builds collections from their parts, in order. Can be repeated. Returns [`Reply::Batch`] without results.
     Load {
         /// The parts.

@@ -25,6 +25,7 @@ impl Display for Command {
             }
             Write::Compact { to } => write!(f, "compact {bucket} to {to:?}"),
             Write::Edits(edits) => write!(f, "{} changes of keys and collections in {bucket}", edits.steps.len()),
+            Write::LoggedRound(_) => write!(f, "operations on collections in {bucket}"),
             Write::Load { parts, .. } => write!(f, "load {} parts of collections into {bucket}", parts.count()),
             Write::SetFunctions { functions, .. } => {
                 write!(f, "set the functions of {bucket}: {} bytes", functions.len())

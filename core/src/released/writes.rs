@@ -113,6 +113,7 @@ mirror! {
         | typed::Write::Transaction(_)
         | typed::Write::Keyspace(_)
         | typed::Write::Edits(_)
+        | typed::Write::LoggedRound(_)
         | typed::Write::Load { .. }
         | typed::Write::SetFunctions { .. }
         | typed::Write::Protect { .. }

@@ -37,6 +37,7 @@ impl Cost {
             | Write::Txn { .. }
             | Write::Transaction(_)
             | Write::Edits(_)
+            | Write::LoggedRound(_)
             | Write::Keyspace(Transaction { .. }) => {
                 let Extent { items, removes_range, .. } = Extent::of(&command.write);
                 Cost { items, depends_on_data: removes_range, ..cost }

@@ -3,7 +3,9 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use drey_core::collection::internal::{Answer, ProgramBuilder, Returned, Verb};
 use drey_core::collection::{Collection, Failure, Kind};
+use drey_core::executor::internal::run_operations;
 use drey_core::executor::overlay::Unread;
 use drey_core::executor::{Interpreter, Outcome, Overlay, Task, ViewPages, Waiter};
 use drey_core::name::{Key, KeyRange};
@@ -20,6 +22,32 @@ pub(crate) fn task(words: &Words) -> Task {
     task
 }
 
+/// Parses `operations NODE BUCKET STEP…`.
+pub(crate) fn operations(words: &Words) -> Task {
+    let add = |program: ProgramBuilder, step: &str| match step.split(':').collect::<Vec<_>>()[..] {
+        ["push", name, number] => program.with(Verb::PushBack, &key(name), &[number.to_owned().into()]),
+        ["pop", name] => program.with(Verb::PopFront, &key(name), &[]),
+        _ => panic!("no operation: {step}"),
+    };
+    let mut task = task(words);
+    task.program =
+        words.plain[3..].iter().map(AsRef::as_ref).try_fold(ProgramBuilder::default(), add).unwrap().finish();
+    task.has_operations = true;
+    task
+}
+
+/// Returns the reply to a task as text.
+pub(crate) fn describe(reply: &Bytes) -> String {
+    let Ok(answers) = Answer::all_of(reply.clone()) else { return String::from_utf8_lossy(reply).into_owned() };
+    let describe = |answer: Answer| match answer.returned {
+        Returned::Count(len) => format!("length {len}"),
+        Returned::Element(element) => {
+            element.map_or("took nothing".into(), |it| format!("took {}", stored_number(&it)))
+        }
+    };
+    answers.into_iter().map(describe).collect::<Vec<_>>().join(", ")
+}
+
 /// Runs the tasks of one round.
 #[derive(Default)]
 pub(crate) struct Steps {
@@ -29,6 +57,10 @@ pub(crate) struct Steps {
 
 impl Interpreter for Steps {
     fn run(&mut self, task: &Task, view: &mut Overlay) -> Outcome {
+        if task.has_operations {
+            self.runs.push("runs operations".to_owned());
+            return run_operations(task, view);
+        }
         let program = str::from_utf8(&task.program).expect("a program is text");
         let results: Result<Vec<String>, Stop> = program.split(' ').map(|step| run_step(step, view)).collect();
         let reply = match results {

@@ -119,6 +119,7 @@ impl Script {
             }
             "get" | "scan" | "buckets" | "watch" => read(cluster, words),
             "task" => cluster.task(words.number(1), words.deadline_ms(), programs::task(words)),
+            "operations" => cluster.task(words.number(1), words.deadline_ms(), programs::operations(words)),
             "hold-rounds" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).rounds_held = true),
             "release-rounds" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).rounds_held = false),
             "finish-rounds" => finish_rounds(cluster, words.number(1)),

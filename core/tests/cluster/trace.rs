@@ -259,7 +259,7 @@ fn answer(reply: &Result<Reply, Error>) -> String {
 /// Describes a reply for which the released [`Reply`] has no variant.
 fn later_answer(reply: internal::Reply) -> Option<String> {
     Some(match reply {
-        internal::Reply::Task(reply) => String::from_utf8_lossy(&reply).into_owned(),
+        internal::Reply::Task(reply) => super::programs::describe(&reply),
         internal::Reply::EntriesAt { version, entries } => {
             let entries = entries.into_iter().map(|entry| entry.map(Entry::from)).collect();
             format!("at version {version}: {}", answer(&Ok(Reply::Entries(entries))))

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drey_core::executor::internal::run_operations;
 use drey_core::executor::{Interpreter, Outcome, Overlay, Round, Task, Waiter};
 use drey_core::internal::Reply;
 use drey_core::limits::VALUE_BYTES_MAX;
@@ -167,6 +168,9 @@ struct TimedInterpreter {
 
 impl Interpreter for TimedInterpreter {
     fn run(&mut self, task: &Task, view: &mut Overlay) -> Outcome {
+        if task.has_operations {
+            return run_operations(task, view);
+        }
         self.extension.as_ref().map_or(Outcome::Unsupported, |extension| extension.run(task, view))
     }
 

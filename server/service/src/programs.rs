@@ -108,6 +108,11 @@ pub struct Pop {
 }
 
 impl Pop {
+    pub fn new(data_version: drey_core::Version, position: TaskPosition, ttl_ms: Option<u64>) -> Pop {
+        let TaskPosition { applied, predecessor, writes } = position;
+        Pop { data_version: data_version.0, applied: applied.0, predecessor, writes, ttl_ms }
+    }
+
     pub fn position(&self) -> TaskPosition {
         TaskPosition { applied: LogIndex(self.applied), predecessor: self.predecessor, writes: self.writes }
     }

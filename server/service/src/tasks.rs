@@ -86,6 +86,18 @@ impl<B: Backend> Call<B> {
         Ok(self.client().limits().call_reply_bytes.max().min(bytes as u64))
     }
 
+    /// Returns whether the client's latest replies have needed reservations.
+    #[doc(hidden)]
+    pub fn expects_large_replies(&self) -> bool {
+        self.client().reply_bytes() > SMALL_REPLY_BYTES_MAX
+    }
+
+    /// Lets the client's next tasks reserve memory for their replies.
+    #[doc(hidden)]
+    pub fn expect_large_replies(&self) {
+        self.client().expect_reply(2 * SMALL_REPLY_BYTES_MAX);
+    }
+
     /// Like [`Call::reserve_task_reply`], for a task that uses collections. Its reply may be larger
     /// than that of another call.
     pub async fn reserve_collection_reply(&self, needed: usize) -> Result<u64, Error> {

@@ -10,6 +10,7 @@ mod hostile;
 mod limits;
 mod lookalikes;
 mod notifications;
+mod operations;
 mod others;
 mod scripts;
 pub(crate) mod server;

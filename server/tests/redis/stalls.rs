@@ -143,6 +143,23 @@ fn only_plain_undelivered_pops_of_undeleted_keys_are_undone() {
 }
 
 #[test]
+fn the_pops_of_logged_rounds_are_undone_in_their_order() {
+    let (cluster, mut observer) = start_with_ballast();
+    let numbers = (0..60).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");
+    assert_eq!(observer.request(&format!("RPUSH jobs {numbers}")), ":60");
+    assert_eq!(observer.request("EXPIRE jobs 9999"), ":1");
+    assert_eq!(observer.request("RPUSH deleted a b"), ":2");
+    // Each `PING` ends a task, and all but the first tasks are logged.
+    let pops = "LPOP jobs\nLPOP none\nRPOP jobs\nLPOP jobs\nPING\n".repeat(20) + "LPOP deleted";
+    let client = run_unanswered(&cluster, &mut observer, &pops);
+    assert_eq!(observer.request("DEL deleted"), ":1");
+    drop(client);
+    wait_for(&mut observer, "LRANGE jobs 0 -1", &numbers);
+    assert!(observer.request("TTL jobs").starts_with(":9"));
+    assert_eq!(observer.request("EXISTS deleted"), ":0");
+}
+
+#[test]
 fn a_pop_whose_reply_has_begun_is_not_undone() {
     let (cluster, mut observer) = start_with_ballast();
     let fill = "EVAL \"return redis.call('RPUSH', 'jobs', 'sent', redis.call('GET', 'ballast'), 'unsent')\" 0";

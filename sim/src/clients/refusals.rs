@@ -26,7 +26,9 @@ pub(super) fn wrong_refusal(
 fn only_removes(operation: &Operation) -> bool {
     let removes = |op: &BatchOp| matches!(op, BatchOp::Delete { .. } | BatchOp::DeleteRange { .. });
     match operation {
-        _ if task_of(operation).is_some_and(|(program, _)| program.verb == Verb::Pop) => true,
+        _ if task_of(operation).is_some_and(|(program, _)| matches!(program.verb, Verb::Pop | Verb::PopOperation)) => {
+            true
+        }
         Operation::Write(command) => match &command.write {
             Write::Delete { .. } | Write::DeleteRange { .. } => true,
             Write::Batch { ops } => ops.iter().all(removes),

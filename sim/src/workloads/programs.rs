@@ -11,6 +11,7 @@ use drey_core::operation::{Command, Operation, Owner, Reply, Write, WriteId};
 use drey_core::system::Identity;
 
 use super::Answer;
+use super::collections::operations;
 
 /// A put of this key with [`WriteId::AUTOMATIC`] stands for a task.
 const TASK_KEY: &[u8] = b"task";
@@ -35,10 +36,23 @@ pub(crate) enum Verb {
     ExpireField,
     /// A step of an import. The number has its token and its offset.
     Replicate,
+    /// Like `Push`, as operations.
+    PushOperation,
+    /// Takes an element as an operation, which never waits. The parity of the number chooses the list.
+    PopOperation,
 }
 
-const VERBS: [Verb; 7] =
-    [Verb::Change, Verb::Refuse, Verb::Push, Verb::Pop, Verb::Witness, Verb::ExpireField, Verb::Replicate];
+const VERBS: [Verb; 9] = [
+    Verb::Change,
+    Verb::Refuse,
+    Verb::Push,
+    Verb::Pop,
+    Verb::Witness,
+    Verb::ExpireField,
+    Verb::Replicate,
+    Verb::PushOperation,
+    Verb::PopOperation,
+];
 
 /// The program of a task.
 #[derive(Clone, Copy, Debug)]
@@ -102,6 +116,12 @@ pub(crate) fn task_of(operation: &Operation) -> Option<(Program, Task)> {
     let program = Program::decode(value).filter(|_| key.as_bytes() == TASK_KEY)?;
     let mut task = Task::new(bucket.clone(), owner(program.number % OWNERS), value.clone());
     task.waiter = (program.verb == Verb::Pop).then_some(Waiter { since_us: program.number, number: 0 });
+    task.program = match program.verb {
+        Verb::PushOperation => operations::push(program.number),
+        Verb::PopOperation => operations::pop(program.number as usize % 2),
+        _ => return Some((program, task)),
+    };
+    task.has_operations = true;
     Some((program, task))
 }
 

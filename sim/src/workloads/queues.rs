@@ -1,5 +1,6 @@
 //! A workload on queues: producers push numbers, and blocked clients take them from one list or two, or
 //! wait for a stream. Some vanish meanwhile. [`crate::checkers::waiters`] follows them at the executor.
+//! Other pushes and pops are [`operations`], and transactions give the lists new versions.
 //!
 //! Each element is taken once, and those of one list in their order. After the faults, the consumers
 //! empty the lists, also those of a full bucket.
@@ -7,14 +8,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::{Buf, Bytes};
+use drey_core::collection::internal::Returned;
 use drey_core::collection::stream::Id;
 use drey_core::collection::{Collection, Kind};
 use drey_core::executor::internal::TaskView;
 use drey_core::executor::{Overlay, Task, ViewPages, Waiter};
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Command, Operation, Reply, Write};
+use drey_core::operation::{BatchOp, Command, Condition, Operation, Reply, Write};
 
-use super::programs::{Program, Stop, Verb, key, within_plan};
+use super::collections::operations::{self, IS_INDEXED};
+use super::programs::{Program, Stop, Verb, difference, key, within_plan};
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::waiters::{Blocked, Queue};
 use crate::checkers::{Violation, ensure};
@@ -36,12 +39,12 @@ pub(crate) fn bucket() -> BucketName {
     BucketName::new("queues").expect("a good name")
 }
 
-fn key_of(queue: Queue) -> Key {
+pub(super) fn key_of(queue: Queue) -> Key {
     key(format!("queue-{queue}"))
 }
 
 /// Returns the queue of an element.
-fn queue_of(element: u64) -> Queue {
+pub(super) fn queue_of(element: u64) -> Queue {
     [0, 1, 0, 1, 0, 1, STREAM][element as usize % 7]
 }
 
@@ -101,6 +104,7 @@ fn pop(queues: &[Queue], waiter: Option<Waiter>, view: &mut Overlay, blocked: &m
             view.mark_as_worker();
             real.remove_ranks(0..1)?;
             view.save(&key_of(queue), &mut real, "pop")?;
+            operations::remove_from_indexes(element.clone().get_u64(), view)?;
             // A worker notes its job, which makes a full bucket larger.
             view.put(&key("job"), element.repeat(4).into(), None);
             return Ok([&found.to_be_bytes()[..], &element].concat().into());
@@ -112,11 +116,21 @@ fn pop(queues: &[Queue], waiter: Option<Waiter>, view: &mut Overlay, blocked: &m
     Ok(Bytes::copy_from_slice(&found.to_be_bytes()))
 }
 
+/// Returns a transaction that stores the head of a list again.
+fn touch(key: Key) -> Request {
+    let compare = vec![(key.clone(), Condition::Exists(true))];
+    let write = Write::Txn { compare, success: vec![BatchOp::Expire { key, ttl_ms: None }], failure: Vec::new() };
+    Request::any(Operation::Write(Command { bucket: bucket(), id: None, write }))
+}
+
 #[derive(Clone, Copy, Debug, Default)]
 enum State {
     #[default]
     Idle,
     Pushing(u64),
+    PushingOperation(u64),
+    PoppingOperation,
+    Touching,
     /// With its place among the waiters, and the time of its next attempt.
     Popping(u64, u64),
 }
@@ -129,6 +143,9 @@ pub(super) struct Queues {
     called: [u64; CLIENTS],
     /// Of all turns of a producer.
     pushes: u32,
+    /// The share of operations among pushes and pops. Only a high one leaves times without a blocked client.
+    operations: u32,
+    max_bytes: Option<u64>,
     /// The elements that may have been pushed, with the events at which that began and was acknowledged.
     pushed: BTreeMap<u64, (u64, Option<u64>)>,
     /// The events at which the pop of each element began and was answered.
@@ -142,8 +159,11 @@ pub(super) struct Queues {
 impl Queues {
     pub(super) fn new(plan: &Plan) -> Queues {
         let mut rng = Rng::stream(plan.seed, "queues", 0);
+        let operations = *rng.pick(&[0, 300, 950, 995]);
         Queues {
-            pushes: *rng.pick(&[15, 60, 300]),
+            pushes: *rng.pick(if operations > 500 { &[300, 1_000] } else { &[15, 60, 300] }),
+            operations,
+            max_bytes: *rng.pick(&[None, None, Some(150)]),
             rng,
             has_bucket: false,
             states: Default::default(),
@@ -168,12 +188,16 @@ impl Queues {
         self.count * WANTED.len() as u64 + wanted
     }
 
+    fn take(&mut self, client: usize, element: u64, now: &Context<'_>) -> Result<(), Violation> {
+        let before = self.taken.insert(element, (self.called[client], now.event));
+        let is_right = before.is_none() && self.pushed.contains_key(&element);
+        ensure(is_right, ONCE, || format!("{element} was taken before, at {before:?}, or never pushed"))
+    }
+
     fn popped(&mut self, client: usize, place: u64, mut reply: &[u8], now: &Context<'_>) -> Result<(), Violation> {
         let (found, taken) = (reply.get_u64(), reply.try_get_u64().ok());
         if let Some(element) = taken {
-            let before = self.taken.insert(element, (self.called[client], now.event));
-            let is_right = before.is_none() && self.pushed.contains_key(&element);
-            return ensure(is_right, ONCE, || format!("{element} was taken before, at {before:?}, or never pushed"));
+            return self.take(client, element, now);
         }
         match &mut self.unserved {
             Some(unserved) if place.is_multiple_of(WANTED.len() as u64) && found == 0 => {
@@ -201,24 +225,39 @@ impl Workload for Queues {
             return None;
         }
         if !self.has_bucket {
-            let max_bytes = *self.rng.pick(&[None, None, Some(150)]);
+            let max_bytes = self.max_bytes;
             let write = Write::CreateBucket { default_ttl_ms: None, max_bytes, if_not_exists: true, created_ms: 1 };
             return Some(Request::any(Operation::Write(Command { bucket: bucket(), id: None, write })));
         }
         self.count += 1;
+        let is_operation = !is_calm && self.rng.chance(self.operations);
+        // The indexes would fill a small bucket for good.
+        let element = if self.max_bytes.is_none() { self.count | IS_INDEXED } else { self.count };
         let state = match self.states[client] {
             State::Popping(_, due_ms) if context.ms < due_ms && !is_calm => return None,
             // Otherwise it has vanished, and a new client takes its place.
-            state @ State::Popping(..) if is_calm || self.rng.chance(900) => state,
+            state @ State::Popping(..) if is_calm || self.rng.chance(900 - self.operations / 2) => state,
+            _ if client < CONSUMERS && is_operation && self.missing().is_empty() && self.rng.chance(900) => {
+                return None;
+            }
+            _ if client < CONSUMERS && is_operation => State::PoppingOperation,
             _ if client < CONSUMERS => State::Popping(self.new_place(), 0),
             _ if !self.rng.chance(self.pushes) || self.missing().len() > BACKLOG_MAX + self.unknown_pops => {
                 return None;
             }
+            _ if self.rng.chance(50) => State::Touching,
+            _ if is_operation && queue_of(element) != STREAM => State::PushingOperation(element),
             _ => State::Pushing(self.count),
         };
         (self.states[client], self.called[client]) = (state, context.event);
         let program = match state {
             State::Popping(number, _) => Program { verb: Verb::Pop, number },
+            State::PoppingOperation => Program { verb: Verb::PopOperation, number: self.rng.below(6) },
+            State::PushingOperation(number) => {
+                self.pushed.insert(number, (context.event, None));
+                Program { verb: Verb::PushOperation, number }
+            }
+            State::Touching => return Some(touch(key_of(self.rng.below(2) as Queue))),
             _ => {
                 self.pushed.insert(self.count, (context.event, None));
                 Program { verb: Verb::Push, number: self.count }
@@ -234,15 +273,37 @@ impl Workload for Queues {
         _: ReplyOrigin,
         now: &Context<'_>,
     ) -> Result<(), Violation> {
+        if let Some(seen) = difference(answer) {
+            return Err(Violation::new(ONCE, seen));
+        }
         match (std::mem::take(&mut self.states[client]), within_plan(answer)) {
             (State::Popping(place, _), Answer::Reply(Reply::Entry(Some(reply)))) => {
                 self.popped(client, place, &reply.value, now)?;
             }
-            (State::Popping(..), Answer::Unknown) => self.unknown_pops += 1,
+            (State::PoppingOperation, Answer::Reply(Reply::Entry(Some(reply)))) => {
+                if let Some(Returned::Element(Some(mut element))) = operations::returned(&reply.value).pop() {
+                    self.take(client, element.get_u64(), now)?;
+                }
+            }
+            (State::PushingOperation(element), Answer::Reply(Reply::Entry(Some(reply)))) => {
+                match &operations::returned(&reply.value)[..] {
+                    [] => _ = self.pushed.remove(&element),
+                    returned => {
+                        ensure(operations::is_first_push(element, returned), ONCE, || {
+                            format!("{element}: {returned:?}")
+                        })?;
+                        self.pushed.insert(element, (self.called[client], Some(now.event)));
+                    }
+                }
+            }
+            (State::Touching, Answer::Reply(Reply::Txn { .. })) => {}
+            (State::Popping(..) | State::PoppingOperation, Answer::Unknown) => self.unknown_pops += 1,
             (State::Pushing(element), Answer::Reply(_)) => {
                 self.pushed.insert(element, (self.called[client], Some(now.event)));
             }
-            (State::Pushing(element), Answer::Refused) => _ = self.pushed.remove(&element),
+            (State::Pushing(element) | State::PushingOperation(element), Answer::Refused) => {
+                _ = self.pushed.remove(&element)
+            }
             (_, Answer::Reply(Reply::Created { .. })) => self.has_bucket = true,
             (_, Answer::Refused | Answer::Unknown) => {}
             (state, answer) => return Err(unexpected_reply(state, answer)),

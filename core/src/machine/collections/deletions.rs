@@ -18,13 +18,15 @@ use crate::types::{LogIndex, Version};
 
 /// The length of each list of deletions.
 const DELETIONS_MAX: usize = 2_048;
+/// No round has such a number.
+const AFTER_ALL_ROUNDS: u64 = 1 << 63;
 
 /// Orders the commands of a bucket's tasks among each other, and among the entries of its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaskPosition {
     /// The last entry in the view of the round.
     pub applied: LogIndex,
-    /// The number of the round on whose effects the round runs, or 0.
+    /// The number of the round on whose effects the round runs, or 0. The writes of the next entry have higher ones.
     pub predecessor: u64,
     /// The writes of the round so far.
     pub writes: u64,
@@ -86,8 +88,12 @@ fn fingerprint(data_version: Version, key: Option<&[u8]>) -> u64 {
 
 impl Applier<'_> {
     pub(in crate::machine) fn note_deletion(&self, target: &TargetBucket, deleted: Deleted<'_>) {
-        let position = TaskPosition { applied: self.index, predecessor: 0, writes: 0 };
-        self.machine.deletions.note(target.data_version, deleted, position);
+        self.machine.deletions.note(target.data_version, deleted, self.position(self.next_version(), 0));
+    }
+
+    /// Returns a position within the write of a version. It follows all rounds whose views lack this entry.
+    pub(super) fn position(&self, version: Version, writes: u64) -> TaskPosition {
+        TaskPosition { applied: LogIndex(self.index.0 - 1), predecessor: AFTER_ALL_ROUNDS | version.0, writes }
     }
 }
 

@@ -16,8 +16,8 @@ use crate::types::Version;
 
 use super::StoredPages;
 
-/// It is a part of the format, because it decides where a sweep ends.
-const LARGE_PAGE_BYTES_MIN: usize = 16 << 10;
+/// It is a part of the format, because it decides where a sweep ends, and which logged rounds are refused.
+pub(super) const LARGE_PAGE_BYTES_MIN: usize = 16 << 10;
 
 pub(super) struct EditedPages<'a, 'b> {
     applier: RefCell<&'a mut Applier<'b>>,

@@ -37,7 +37,7 @@ pub(super) struct Opened {
     is_new: bool,
     old_expiry_ms: Option<u64>,
     old_sweep_ms: Option<u64>,
-    expiry_ms: Option<u64>,
+    pub expiry_ms: Option<u64>,
     /// That of the write.
     version: Version,
 }

@@ -111,9 +111,6 @@ impl Pass {
         if self.block.capacity() < key.len() + value.len() {
             // Blocks grow with the pass, so that little of them is unused.
             self.block = BytesMut::with_capacity((key.len() + value.len()).max(self.bytes.min(BLOCK_BYTES_MAX)));
-            // This loads the block into the CPU's cache at once. Otherwise, each `split` would wait for a cache miss.
-            self.block.resize(self.block.capacity().min(BLOCK_BYTES_MAX), 0);
-            self.block.clear();
         }
         let [key, value] = [key, value].map(|bytes| {
             self.block.extend_from_slice(bytes);

@@ -122,6 +122,21 @@ pub(crate) fn take_id(input: &mut Cursor) -> Result<WriteId, DecodeError> {
     if is_valid { Ok(id) } else { Err(DecodeError("an id that belongs to no session")) }
 }
 
+/// The id of a task, which belongs to a session.
+impl Codec for WriteId {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_id(*self, out);
+    }
+
+    fn take(input: &mut Cursor, _: usize) -> Result<WriteId, DecodeError> {
+        take_id(input)
+    }
+
+    fn encoded_len(&self) -> usize {
+        3 * size_of::<u64>()
+    }
+}
+
 impl Applier<'_> {
     /// Applies the transaction of a round, and keeps its receipts. If an id is not new, the
     /// transaction fails, and has a result with the position of each such receipt.
@@ -142,15 +157,18 @@ impl Applier<'_> {
         let answer = self.apply_command(command)?;
         let Ok(Reply::Txn { succeeded: true, version, .. }) = answer else { return Ok(answer) };
         link.iter().for_each(|link| self.note_success(link.number, version));
-        for Receipt { id, reply } in receipts.iter().filter(|_| !is_on(Mutation::ReceiptsNotKept)) {
-            // Only a faulty peer uses an id twice.
-            if !self.machine.sessions.has_reply(*id) {
-                let kept = reply.clone().map(Reply::Task).ok_or_else(Error::receipt_lost);
-                let mut bytes = Vec::new();
-                reply::encode(&kept, &mut bytes);
-                self.machine.sessions.keep_reply(*id, bytes.into(), entry, &mut self.writes);
-            }
-        }
+        receipts.iter().for_each(|receipt| self.keep_receipt(receipt.id, receipt.reply.as_ref()));
         Ok(answer)
+    }
+
+    /// Keeps the reply to a task whose id is new.
+    pub(in crate::machine) fn keep_receipt(&mut self, id: WriteId, reply: Option<&Bytes>) {
+        // Only a faulty peer uses an id twice.
+        if !self.machine.sessions.has_reply(id) && !is_on(Mutation::ReceiptsNotKept) {
+            let mut bytes = Vec::new();
+            reply::encode(&reply.cloned().map(Reply::Task).ok_or_else(Error::receipt_lost), &mut bytes);
+            let entry = self.applied_entry();
+            self.machine.sessions.keep_reply(id, bytes.into(), entry, &mut self.writes);
+        }
     }
 }

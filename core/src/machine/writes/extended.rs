@@ -28,6 +28,7 @@ tagged! {
         10: SetBackup { setting },
         11: ChangeBackup(change),
         12: Replicate { token, step },
+        13: LoggedRound(round),
     }
 }
 

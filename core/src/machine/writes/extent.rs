@@ -55,6 +55,7 @@ impl Extent {
                 }
                 extent.items = edits.compare.len() + edits.steps.len();
             }
+            Write::LoggedRound(round) => extent.items = round.items,
             Write::Keyspace(KeyspaceWrite::Import { step: ImportStep::Keys { keys, .. }, .. }) => {
                 keys.iter().for_each(|key| _ = extent.see(&key.entry.value));
             }

@@ -46,7 +46,7 @@ impl Write {
     fn format_of_kind(&self) -> u16 {
         match self {
             Write::System(write) => write.format_needed(),
-            Write::ChangeBackup(_) | Write::Replicate { .. } => FORMAT_WITH_FORKS,
+            Write::ChangeBackup(_) | Write::Replicate { .. } | Write::LoggedRound(_) => FORMAT_WITH_FORKS,
             Write::SetFunctions { .. } | Write::Protect { .. } | Write::SetBackup { .. } => FORMAT_WITH_BOUNDS,
             Write::Edits(_) | Write::Load { .. } => FORMAT_WITH_COLLECTIONS,
             Write::Keyspace(

@@ -191,6 +191,7 @@ impl Command {
             | Write::Transaction(_)
             | Write::Keyspace(_)
             | Write::Edits(_)
+            | Write::LoggedRound(_)
             | Write::Load { .. }
             | Write::SetFunctions { .. }
             | Write::Protect { .. }
@@ -283,6 +284,7 @@ impl Write {
             Write::Transaction(transaction) => transaction::validate(transaction, false),
             Write::Keyspace(write) => write.validate(),
             Write::Edits(edits) => collections::validate_edits(edits),
+            Write::LoggedRound(round) => round.validate(),
             Write::Load { parts, .. } => collections::validate_load(parts),
             Write::SetFunctions { functions, .. } => super::functions::validate(functions),
             Write::Protect { .. } => Ok(()),
@@ -430,6 +432,7 @@ impl Applier<'_> {
                 Ok(Reply::Txn { succeeded: branch.succeeded, version, results: Vec::new() })
             }
             Write::Load { parts, is_restore } => self.load_parts(name, &parts.decode()?, *is_restore),
+            Write::LoggedRound(round) => self.apply_logged_round(name, round),
             Write::SetFunctions { former, functions } => self.set_functions(name, *former, functions),
             Write::Protect { is_protected } => self.protect(name, *is_protected),
             Write::Replicate { token, step } => self.replicate(name, *token, step),

@@ -9,6 +9,8 @@
 use std::collections::BTreeMap;
 use std::mem;
 
+use bytes::Bytes;
+
 use super::Purpose;
 use super::commits::WRITE_TOO_LARGE;
 use super::sessions::{NoId, Scope};
@@ -26,7 +28,7 @@ use crate::placement::group_of;
 use crate::shard::Shard;
 use crate::small_limits;
 use crate::types::{GroupId, NodeId, RequestId, Term, Tick, Version};
-use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_RENAMES};
+use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_RENAMES};
 
 /// A write without an effect. No call has its reply, which is [`Reply::Done`].
 const SETTLE: Write = Write::SkipVersions { last: Version(0) };
@@ -185,6 +187,14 @@ impl Shard {
 
     pub(super) fn send_calls(&mut self, now: Tick, out: &mut Vec<Output>) {
         for mut call in mem::take(&mut self.execution.calls.unsent) {
+            if matches!(&call.work, Work::Task(task) if task.has_operations)
+                && call.id.is_none()
+                && self.cluster_format() < FORMAT_WITH_FORKS
+            {
+                // No operation has run, so the caller sends commands instead.
+                self.end_call(now, call, Ok(Reply::Task(Bytes::new())), out);
+                continue;
+            }
             let attempt = self.requests.unanswered_forward();
             match self.begin_attempt(now, attempt, &mut call, out) {
                 Ok(Some(awaits)) => _ = self.execution.calls.sent.insert(attempt, (Box::new(call), awaits)),

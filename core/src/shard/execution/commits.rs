@@ -8,6 +8,7 @@ use crate::executor::predecessor::Predecessor;
 use crate::executor::round::{ExecutorName, Queued, RoundWrite};
 use crate::knobs::Knob;
 use crate::machine::rounds::links::Link;
+use crate::machine::rounds::receipts::Receipts;
 use crate::operation::typed::{Command, Reply};
 use crate::operation::{OpResult, WriteId};
 use crate::output::Output;
@@ -120,12 +121,31 @@ impl Shard {
                 self.lack_of(FORMAT_WITH_COLLECTIONS, "there are no collections until all members are upgraded")
             );
         }
+        self.propose_round(
+            now,
+            (Purpose::Commit(name.clone(), number), deadline_ms),
+            (command, receipts),
+            stamp_ms,
+            out,
+        )
+    }
+
+    /// Proposes the write of a round at its leader, where no fence holds it.
+    pub(super) fn propose_round(
+        &mut self,
+        now: Tick,
+        (purpose, deadline_ms): (Purpose, u64),
+        (command, receipts): (Command, Receipts),
+        stamp_ms: Option<u64>,
+        out: &mut Vec<Output>,
+    ) -> Result<(), Error> {
         self.preflight(now, &command)?;
+        let group = command.group(self.config.groups);
         let cost = Cost::of(&command);
         let mut write = Accepted { command, cost, receipts: Cow::Owned(receipts), waiter: Waiter::Nobody };
         let (replicas, mut turn) = self.replicas_and_turn(now, out);
         replicas.get_mut(&group).ok_or(Error::NoLeader)?.admit(&write, &mut turn)?;
-        let id = self.request_for(Purpose::Commit(name.clone(), number), deadline_ms, Stage::Here);
+        let id = self.request_for(purpose, deadline_ms, Stage::Here);
         write.waiter = Waiter::Local(id);
         self.with_replica(now, group, out, |replica, turn| replica.write_admitted(write, stamp_ms, turn));
         Ok(())

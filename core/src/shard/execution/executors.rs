@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::mem;
 
 use super::commits::{Commit, Proposal};
+use super::logged_rounds::LoggedRounds;
 use super::look_ahead::LookAhead;
 use super::{Execution, Purpose};
 use crate::error::Error;
@@ -57,7 +58,7 @@ pub(super) type Ran = Vec<(Queued, Outcome)>;
 
 #[derive(Default)]
 pub(super) struct Executor {
-    waiting: Turns<Queued>,
+    pub(super) waiting: Turns<Queued>,
     step: Step,
     /// The rounds whose writes are under way: at most two.
     pub(super) commits: Vec<Commit>,
@@ -65,6 +66,7 @@ pub(super) struct Executor {
     pub(super) predecessor: Option<Predecessor>,
     pub(super) size: RoundSize,
     pub(super) look_ahead: LookAhead,
+    pub(super) logged: LoggedRounds,
     /// When the last write was proposed, and the number of its tasks.
     pub(super) proposed: Option<(u64, usize)>,
     /// Whether a read index was reached after all tasks of the round had arrived.
@@ -80,7 +82,7 @@ pub(super) struct Executor {
     pub(super) rests_until_ms: u64,
     has_run_since_tick: bool,
     /// The running round has them.
-    waiters: Waiters,
+    pub(super) waiters: Waiters,
     /// The clients that the last round has woken, and until when the next one waits for them.
     woken: BTreeSet<BlockedClient>,
     awaits_until_ms: Option<u64>,
@@ -102,11 +104,11 @@ enum Step {
 
 impl Executor {
     pub(super) fn is_idle(&self) -> bool {
-        matches!(self.step, Step::Idle) && self.waiting.is_empty() && self.commits.is_empty()
+        matches!(self.step, Step::Idle) && self.waiting.is_empty() && self.commits.is_empty() && self.logged.is_empty()
     }
 
     /// Returns whether its rounds need no read index.
-    fn keeps_writing(&self) -> bool {
+    pub(super) fn keeps_writing(&self) -> bool {
         self.writing_rounds >= Knob::WritingRounds.or(WRITING_ROUNDS_MIN) && !self.look_ahead.is_planned()
     }
 
@@ -117,14 +119,17 @@ impl Executor {
 
     /// Returns whether a round can begin. The shard has proposed so many rounds.
     fn can_begin(&self, rounds: u64) -> bool {
+        let has_enough = || self.waiting.iter().nth(Knob::OverlappingTasks.or(OVERLAPPING_TASKS_MIN) - 1).is_some();
         let can_overlap = |predecessor: &Predecessor| {
             self.wants_overlaps()
                 && rounds - predecessor.number < ROUNDS_KEPT / 2
-                && self.waiting.iter().nth(Knob::OverlappingTasks.or(OVERLAPPING_TASKS_MIN) - 1).is_some()
+                && has_enough()
+                && !self.wants_to_log(&self.waiting)
         };
         matches!(self.step, Step::Idle)
             && match self.commits.len() {
-                0 => !self.waiting.is_empty(),
+                0 if self.logged.is_empty() => !self.waiting.is_empty(),
+                0 => self.logged.has_room() && has_enough() && self.wants_to_log(&self.waiting),
                 1 => self.predecessor.as_ref().is_some_and(can_overlap),
                 _ => false,
             }
@@ -235,6 +240,15 @@ impl Shard {
             return self.refuse_tasks(now, tasks, out);
         }
         (executor.is_confirmed, executor.has_run_since_tick) = (false, true);
+        if name.term.is_some() && executor.commits.is_empty() && executor.wants_to_log(&tasks) {
+            return self.log_round(now, &name, tasks, out);
+        }
+        if !executor.logged.is_empty() {
+            // Tasks that have timed out hid one that must run here.
+            executor.waiting = tasks;
+            return;
+        }
+        executor.logged.paused_rounds = executor.logged.paused_rounds.saturating_sub(1);
         if name.term.is_some() && executor.fenced_rounds > 0 {
             let is_needed = executor.fenced_rounds == Knob::FencedRounds.or(FENCED_ROUNDS);
             executor.fenced_rounds -= 1;
@@ -273,7 +287,8 @@ impl Shard {
                 let until_ms = now.mono_ms + (write_ms - clock_ms) + PRECAUTION_MS_MAX;
                 executor.fence_until_ms = executor.fence_until_ms.max(Some(until_ms));
             }
-            let moment = write_ms.map_or(Moment::Present(clock_ms), Moment::Future);
+            let present = if executor.is_confirmed { Moment::Present(clock_ms) } else { Moment::BeforeWrite(clock_ms) };
+            let moment = write_ms.map_or(present, Moment::Future);
             let predecessor = executor.predecessor.take();
             let round = Round { executor: name.clone(), group, moment, tasks, size, format, waiters, predecessor };
             self.execution.rounds.push(round);

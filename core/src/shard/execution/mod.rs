@@ -3,11 +3,12 @@
 //! - [`calls`] is the side of the node that receives them. It brings each one to the leader with an
 //!   id from [`sessions`], and finds out what became of it if the leader is lost.
 //! - [`executors`] is the side of the node that runs tasks. It forms rounds, and [`commits`] them.
-//!   With [`look_ahead`], they also win where keys keep expiring.
+//!   With [`look_ahead`], they also win where keys keep expiring. [`logged_rounds`] need not run here at all.
 
 mod calls;
 mod commits;
 mod executors;
+mod logged_rounds;
 mod look_ahead;
 mod sessions;
 
@@ -43,6 +44,7 @@ enum Purpose {
     Confirmation(ExecutorName),
     /// With the number of the round.
     Commit(ExecutorName, u64),
+    LoggedRound(ExecutorName, u64),
 }
 
 #[derive(Default)]
@@ -122,6 +124,9 @@ impl Shard {
                 Some(Purpose::OpenSession(scope)) => self.execution.sessions.opened(&scope, answer),
                 Some(Purpose::Confirmation(name)) => self.round_confirmed(now, &name, answer, out),
                 Some(Purpose::Commit(name, number)) => self.round_committed(now, (&name, number), answer, out),
+                Some(Purpose::LoggedRound(name, number)) => {
+                    self.logged_round_answered(now, (&name, number), answer, out)
+                }
                 None => {}
             }
         }

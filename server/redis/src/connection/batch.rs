@@ -2,7 +2,7 @@
 //!
 //! - Commands that only read become one read.
 //! - Commands that need no read before their writes become one write, with the reads among them.
-//! - Others become one [`task`] for the executor of the bucket.
+//! - Others become one [`task`] for the executor of the bucket. The simplest ones go there as [`operations`].
 //!
 //! If a write is refused, nothing of it was applied. The commands then run as a task, which
 //! separates the one that fails from the others. If they are too large for one write, they run in
@@ -17,6 +17,7 @@ use drey_core::{Error, Version};
 use drey_service::internal::{kv, wrong_reply};
 use drey_service::{Call, buckets};
 
+use super::operations;
 use super::pops::UnsentPops;
 use super::subscriptions::publish::publish_of_script;
 use super::task;
@@ -56,10 +57,11 @@ pub(crate) fn is_full(weight: usize) -> bool {
 /// Runs commands in order, and passes on their replies. Other clients can see the state between two
 /// commands.
 pub(crate) async fn run(call: &Call, batch: Batch<'_>, mut reply: impl AsyncFnMut(&Call, Vec<Value>)) {
-    // The remaining parts, with the next one at the end.
-    let mut parts = vec![batch.invocations];
+    // The parts behind the first one, with the next one at the end.
+    let mut parts = Vec::new();
+    let mut whole = Some(batch.invocations);
     let mut is_first = true;
-    while let Some(part) = parts.pop() {
+    while let Some(part) = whole.take().or_else(|| parts.pop()) {
         // Each part has its own time limit, because the client may be slow to read the replies to
         // the part before.
         let later;
@@ -102,7 +104,7 @@ pub(super) async fn in_bucket<T>(
     loop {
         let done = attempt().await;
         match done.as_ref().map_err(Error::plain) {
-            Err(Error::BucketNotFound(_)) if is_numbered(bucket) => create(call, bucket).await?,
+            Err(Error::BucketNotFound(_)) if is_numbered(bucket) => Box::pin(create(call, bucket)).await?,
             _ => return done,
         }
     }
@@ -113,6 +115,11 @@ async fn try_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Valu
     let only_reads = invocations.iter().all(|invocation| matches!(invocation.command.action, Action::Read(_)));
     if only_reads && watched.is_empty() {
         if let Some(replies) = read(call, batch).await? {
+            return Ok(Some(replies));
+        }
+    } else if let Some(program) = operations::program_of(call, batch) {
+        let replies = operations::execute(call, batch, program).await?;
+        if !replies.is_empty() {
             return Ok(Some(replies));
         }
     } else if let Some(planned) = plan(batch) {

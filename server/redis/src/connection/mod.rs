@@ -6,7 +6,7 @@
 //! - [`request`] parses requests, and [`output`] has the replies that wait to be sent;
 //! - [`session`] is the state of a connection, with [`transaction`] for `MULTI`;
 //! - [`batch`] runs commands on keys, [`keyspace`] those on whole buckets, and [`moves`] those on two;
-//! - [`task`] brings commands to their bucket's executor, and [`blocking`] lets them wait for elements;
+//! - [`task`] and [`operations`] bring commands to their bucket's executor, and [`blocking`] lets them wait for elements;
 //! - [`pops`] puts back the elements whose replies reach no client;
 //! - `functions` manages the libraries of a bucket;
 //! - [`subscriptions`] sends published messages, and notifications of changed keys;
@@ -24,6 +24,7 @@ mod functions;
 mod info;
 mod keyspace;
 mod moves;
+mod operations;
 mod output;
 mod pops;
 mod request;
@@ -44,6 +45,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drey_io::internal::when_woken;
 use drey_io::runtime;
 use drey_service::budgets::Closed;
 use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TimeSlice};
@@ -92,7 +94,7 @@ pub fn serve_transport(
     backend.node().into_iter().for_each(extend);
     let closed = async {
         // An error means that the connection will never be closed from here.
-        if closed.await.is_err() {
+        if when_woken(closed).await.is_err() {
             future::pending::<()>().await;
         }
         Ok(())
@@ -175,7 +177,8 @@ async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<
     let (session, aborted) = Session::new(call);
     connection.is_for_sentinel_clients.set(session.mode == Mode::Standalone);
     // What the node could refuse, it has refused by then. The outcome of the other commands is unknown.
-    future::or(read_and_run(call, connection, session, has_waited), async { aborted.await.or(Ok(())) }).await
+    future::or(read_and_run(call, connection, session, has_waited), async { when_woken(aborted).await.or(Ok(())) })
+        .await
 }
 
 async fn read_and_run(
@@ -190,7 +193,7 @@ async fn read_and_run(
     loop {
         let parsed = parse(&mut parser, &mut pending);
         let is_complete = parsed.is_ok() && pending.ends.is_empty();
-        if !run(call, connection, &mut session, &pending, &mut memory).await {
+        if !pending.ends.is_empty() && !run(call, connection, &mut session, &pending, &mut memory).await {
             return Ok(());
         }
         pending.clear();

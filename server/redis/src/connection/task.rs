@@ -18,7 +18,7 @@ use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 
 use super::batch::Batch;
-use super::pops::{self, UnsentPops};
+use super::pops::{self, Popped, UnsentPops};
 use crate::commands::{Action, Invocation, Wait, key};
 use crate::interpreter::{extra_time, script};
 use crate::node_state::NodeState;
@@ -234,7 +234,10 @@ impl Encoded {
         let send = |task, timeout_ms| pops::execute(call.backend(), task, timeout_ms);
         let encoded = call.execute_with(bucket, self.first_key.clone(), self.program.clone(), waiter, send).await?;
         let report = Report::decode(encoded.clone()).map_err(|_| unreadable())?;
-        unsent_pops.keep(call, Task::new(bucket.clone(), call.owner(), self.program.clone()), encoded, &report);
+        if let Some(last) = report.replies.iter().rposition(|reply| reply.pop.is_some()) {
+            let popped = Popped::of(Task::new(bucket.clone(), call.owner(), self.program.clone()), encoded);
+            unsent_pops.keep(call, popped, report.replies[..last].iter().map(|reply| reply.encoded.len()).sum());
+        }
         Ok(report)
     }
 
@@ -256,6 +259,6 @@ impl Encoded {
     }
 }
 
-fn unreadable() -> Error {
+pub(super) fn unreadable() -> Error {
     Error::DataLoss("the reply of the bucket's leader cannot be read: the commands may have been applied".into())
 }

@@ -14,13 +14,7 @@ use crate::value::Value;
 /// Describes the pop that has just taken elements.
 pub(super) fn describe(view: &Overlay) -> Option<Pop> {
     let (data_version, position) = view.position()?;
-    Some(Pop {
-        data_version: data_version.0,
-        applied: position.applied.0,
-        predecessor: position.predecessor,
-        writes: position.writes,
-        ttl_ms: view.saved_ttl_ms(),
-    })
+    Some(Pop::new(data_version, position, view.saved_ttl_ms()))
 }
 
 /// Runs the command that undoes a pop, unless its key was deleted since.

@@ -125,6 +125,9 @@ impl Tasks {
 
 impl Interpreter for Tasks {
     fn run(&mut self, task: &Task, view: &mut Overlay) -> Outcome {
+        if task.has_operations {
+            return collections::operations::run(task, view, self.blocked.entry(self.term).or_default());
+        }
         if self.is_embedded && self.term.is_some() {
             return Outcome::Unsupported;
         }
@@ -135,6 +138,7 @@ impl Interpreter for Tasks {
                 Verb::Witness => self.witnesses.run(program, view),
                 Verb::ExpireField => fields::run(program, view),
                 Verb::Replicate => collections::imports::increment(program.number, view),
+                Verb::PushOperation | Verb::PopOperation => unreachable!("their tasks have operations"),
             };
             return programs::outcome(result, view);
         }

@@ -5,6 +5,7 @@
 mod copies;
 pub(crate) mod fields;
 pub(crate) mod imports;
+pub(crate) mod operations;
 mod pair;
 pub(crate) mod protected_fields;
 mod reads;

@@ -1,12 +1,12 @@
 //! Commands on hashes.
 
 use bytes::Bytes;
-use drey_core::collection::internal::FieldExpiry;
+use drey_core::collection::internal::{FieldExpiry, Verb};
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 
 use super::arguments::float;
-use super::{Answer, browse, length, number, open, query, update};
+use super::{Answer, browse, length, number, open, operations, query, update};
 use crate::commands::numbers::sum_text;
 use crate::commands::{Command, Stop, integer};
 use crate::refusal::Refusal;
@@ -89,12 +89,10 @@ fn fields(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 }
 
 fn set(arguments: &[Bytes], view: &mut Overlay, name: &str) -> Answer {
-    let (fields, []) = arguments[1..].as_chunks() else { return Err(Refusal::arity(name).into()) };
-    let (mut hash, mut added) = (open(view, &arguments[0], Kind::Hash)?, 0);
-    for [field, value] in fields {
-        added += u64::from(hash.set(field.clone(), value.clone())?);
+    if arguments.len().is_multiple_of(2) {
+        return Err(Refusal::arity(name).into());
     }
-    hash.save(view, "hset").map(|()| number(added))
+    operations::run(Verb::SetFields, &arguments[0], &arguments[1..], view)
 }
 
 fn set_new(arguments: &[Bytes], view: &mut Overlay) -> Answer {

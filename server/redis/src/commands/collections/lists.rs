@@ -3,13 +3,14 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
+use drey_core::collection::internal::Verb;
 use drey_core::limits::ELEMENTS_PER_COMMAND_MAX;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, check_count};
 
 use super::arguments::{at_least, either, negatable, optional_count, or_all, pairs, ranks_between};
 use super::pops::{self, End};
-use super::{Answer, Open, length, number, open, query, strings, update};
+use super::{Answer, Open, length, number, open, operations, query, strings, update};
 use crate::commands::{Command, Keys, Stop, integer, is};
 use crate::refusal::Refusal;
 use crate::value::Value;
@@ -106,11 +107,9 @@ const POPS: [&str; 2] = ["lpop", "rpop"];
 
 /// Returns the event.
 fn add(list: &mut Open, end: End, elements: &[Bytes]) -> Result<&'static str, Stop> {
-    for element in elements {
-        let rank = end.ranks(list.len(), 0).start;
-        list.insert(rank, element.clone())?;
-    }
-    Ok(end.choose(["lpush", "rpush"]))
+    let verb = end.choose([Verb::PushFront, Verb::PushBack]);
+    verb.run(list, elements.iter().cloned())?;
+    Ok(verb.event())
 }
 
 fn push(arguments: &[Bytes], view: &mut Overlay, end: End, must_exist: bool) -> Answer {
@@ -134,12 +133,11 @@ fn pop(arguments: &[Bytes], view: &mut Overlay, end: End) -> Answer {
     if arguments.len() > 2 {
         return Err(Refusal::arity(end.choose(POPS)).into());
     }
-    let (count, mut list) = (optional_count(arguments)?, open(view, &arguments[0], Kind::List)?);
-    Ok(match count {
-        None => take(&mut list, view, end, 1)?.pop().unwrap_or(Value::Null),
-        Some(_) if list.is_empty() => Value::NullArray,
-        Some(count) => Value::Array(take(&mut list, view, end, count)?),
-    })
+    let Some(count) = optional_count(arguments)? else {
+        return operations::run(end.choose([Verb::PopFront, Verb::PopBack]), &arguments[0], &[], view);
+    };
+    let mut list = open(view, &arguments[0], Kind::List)?;
+    Ok(if list.is_empty() { Value::NullArray } else { Value::Array(take(&mut list, view, end, count)?) })
 }
 
 fn move_element(arguments: &[Bytes], view: &mut Overlay) -> Answer {

@@ -15,6 +15,7 @@ mod field_expiry;
 mod geo;
 mod hashes;
 mod lists;
+pub(crate) mod operations;
 mod pops;
 mod sets;
 mod sort;

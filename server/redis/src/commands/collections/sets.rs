@@ -1,13 +1,14 @@
 //! Commands on sets.
 
 use bytes::Bytes;
+use drey_core::collection::internal::Verb;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 
 use super::algebra::Operation::{Difference, Intersection, Union};
 use super::algebra::{count_of_sets, of_sets, store_of_sets};
 use super::arguments::optional_count;
-use super::{Answer, Open, browse, length, number, open, query, update};
+use super::{Answer, browse, length, number, open, operations, query, update};
 use crate::commands::room::Room;
 use crate::commands::{Command, Keys, Stop};
 use crate::value::Value;
@@ -73,16 +74,8 @@ pub(super) static COMMANDS: &[Command] = &[
     .with_keys(Keys::All),
 ];
 
-/// Returns whether the member is new. Otherwise, the set does not change.
-fn add_member(set: &mut Open, member: &Bytes) -> Result<bool, Stop> {
-    Ok(set.get(member)?.is_none() && set.set(member.clone(), Bytes::new())?)
-}
-
 fn add(arguments: &[Bytes], view: &mut Overlay) -> Answer {
-    let mut set = open(view, &arguments[0], Kind::Set)?;
-    let added =
-        arguments[1..].iter().map(|member| add_member(&mut set, member).map(u64::from)).sum::<Result<_, _>>()?;
-    set.save(view, "sadd").map(|()| number(added))
+    operations::run(Verb::AddMembers, &arguments[0], &arguments[1..], view)
 }
 
 fn has(arguments: &[Bytes], view: &mut Overlay) -> Result<Vec<Value>, Stop> {
@@ -109,7 +102,7 @@ fn move_member(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     }
     let (mut target, existed) = (open(view, &arguments[1], Kind::Set)?, source.remove(&arguments[2])?);
     if existed && source.key != target.key {
-        add_member(&mut target, &arguments[2])?;
+        Verb::AddMembers.run(&mut target, arguments[2..].iter().cloned())?;
         source.save(view, "srem")?;
         target.save(view, "sadd")?;
     }

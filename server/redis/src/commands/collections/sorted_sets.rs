@@ -1,6 +1,7 @@
 //! Commands on the members of sorted sets.
 
 use bytes::Bytes;
+use drey_core::collection::internal::Verb;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, Scored};
 
@@ -8,7 +9,7 @@ use super::algebra::Operation::{Difference, Intersection, Union};
 use super::algebra::{count_of_sorted, of_sorted, store_of_sorted};
 use super::arguments::{float, optional_count};
 use super::pops::{self, End};
-use super::{Answer, Open, browse, create, length, number, open, query, strings, update};
+use super::{Answer, Open, browse, create, length, number, open, operations, query, strings, update};
 use crate::commands::{Command, Keys, Stop, is};
 use crate::doubles::redis_text;
 use crate::refusal::Refusal;
@@ -199,7 +200,10 @@ impl Flags {
 }
 
 pub(super) fn zadd(arguments: &[Bytes], view: &mut Overlay) -> Answer {
-    add(arguments, view, Flags::default())
+    match operations::with_binary_scores(&arguments[1..]) {
+        Some(members) => operations::run(Verb::SetScores, &arguments[0], &members, view),
+        None => add(arguments, view, Flags::default()),
+    }
 }
 
 fn add(arguments: &[Bytes], view: &mut Overlay, mut flags: Flags) -> Answer {

@@ -10,7 +10,7 @@ use drey_service::{AnyBackend, Backend};
 use futures_lite::future::{self, BoxedLocal};
 
 use super::requeue::Ticket;
-use super::{RECOVERY_MS_MAX, inverse};
+use super::{Popped, RECOVERY_MS_MAX, inverse};
 
 /// A shard that knows that a task had no effect gets so long after the deadline to say so.
 const ANSWER_WITHIN_MS: u64 = 500;
@@ -49,7 +49,7 @@ impl Drop for InFlight<'_> {
         // The shard limits the number and the size of its unanswered tasks.
         runtime::spawn(async move {
             match answer.await.as_ref().map_err(Error::plain) {
-                Ok(report) => ticket.put_back(inverse::of_task(&task, report.clone(), 0)),
+                Ok(report) => ticket.put_back(inverse::of_task(&Popped::of(task, report.clone()), 0)),
                 Err(error @ (Error::OutcomeUnknown | Error::DeadlineExceeded | Error::DataLoss(_))) => {
                     tracing::warn!(bucket = %task.bucket, %error, "the elements of an undelivered pop may be lost");
                 }

@@ -2,11 +2,12 @@
 //! second copy of them.
 
 use bytes::Bytes;
-use drey_core::executor::Task;
 use drey_service::internal::programs::{Line, Program, Reply, Report};
 use prost::Message;
 
+use super::Popped;
 use crate::commands::is;
+use crate::connection::operations;
 
 /// A command takes no further element once it has so many arguments, or so many bytes of them.
 const ARGUMENTS_MAX: usize = 1_024;
@@ -14,11 +15,18 @@ const ARGUMENT_BYTES_MAX: usize = 256 << 10;
 
 /// Returns the commands that undo the pops of a task, apart from those whose replies begin within the first
 /// `sent_bytes`. The last command must run first.
-pub(super) fn of_task(task: &Task, report: Bytes, sent_bytes: u64) -> Vec<Line> {
-    let program = Program::decode(task.program.clone()).unwrap_or_default();
+pub(super) fn of_task(popped: &Popped, sent_bytes: u64) -> Vec<Line> {
+    let Popped { task, report, .. } = popped;
+    let (program, report) = match task.has_operations {
+        true => operations::as_commands(popped),
+        false => (
+            Program::decode(task.program.clone()).unwrap_or_default(),
+            Report::decode(report.clone()).unwrap_or_default(),
+        ),
+    };
     let mut lines = Vec::new();
     let mut offset = 0;
-    for (line, reply) in program.lines.iter().zip(Report::decode(report).unwrap_or_default().replies) {
+    for (line, reply) in program.lines.iter().zip(report.replies) {
         if offset >= sent_bytes {
             lines.extend(of_pop(line, &reply).unwrap_or_default());
         }

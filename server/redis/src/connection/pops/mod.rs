@@ -17,11 +17,12 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use drey_core::executor::Task;
 use drey_service::budgets::{Held, Resource};
-use drey_service::internal::programs::Report;
 use drey_service::{AnyBackend, Call};
 
 pub(super) use in_flight::execute;
 use requeue::Ticket;
+
+use crate::value::Protocol;
 
 /// How long a node tries to learn the outcome of a pop, and then to put its elements back.
 const RECOVERY_MS_MAX: u64 = drey_core::limits::SESSION_IDLE_MS_MIN;
@@ -39,9 +40,22 @@ pub(crate) struct UnsentPops {
 }
 
 /// A task that has popped elements.
+pub(super) struct Popped {
+    pub task: Task,
+    pub report: Bytes,
+    /// The protocol in which the answers to operations are sent. Other replies are encoded already.
+    pub protocol: Protocol,
+}
+
+impl Popped {
+    pub(super) fn of(task: Task, report: Bytes) -> Popped {
+        Popped { task, report, protocol: Protocol::default() }
+    }
+}
+
+/// The replies to such a task in the connection's output.
 struct Answered {
-    task: Task,
-    report: Bytes,
+    popped: Popped,
     /// The offset of its first reply.
     start: u64,
     /// The offset of its last reply with elements.
@@ -59,20 +73,20 @@ impl UnsentPops {
     }
 
     /// Keeps the report of a task, whose replies must be the connection's next output.
-    pub(super) fn keep(&self, call: &Call, task: Task, mut report: Bytes, decoded: &Report) {
-        let Some(last) = decoded.replies.iter().rposition(|reply| reply.pop.is_some()) else { return };
+    /// So many of their bytes precede the last reply with elements.
+    pub(super) fn keep(&self, call: &Call, mut popped: Popped, bytes_before_last: usize) {
         let mut memory = None;
         if !self.is_empty() {
             // The client reads slowly. Without memory, its further replies count as sent.
-            let bytes = size_of::<Answered>() + task.program.len() + report.len();
+            let bytes = size_of::<Answered>() + popped.task.program.len() + popped.report.len();
             let Ok(held) = call.client().hold(Resource::HeldBytes, bytes) else { return };
             memory = Some(held);
             // The report can be a part of a much larger buffer.
-            report = Bytes::copy_from_slice(&report);
+            popped.report = Bytes::copy_from_slice(&popped.report);
         }
         let start = self.end.get();
-        let last_pop = start + decoded.replies[..last].iter().map(|reply| reply.encoded.len() as u64).sum::<u64>();
-        self.tasks.borrow_mut().push_back(Answered { task, report, start, last_pop, _memory: memory });
+        let last_pop = start + bytes_before_last as u64;
+        self.tasks.borrow_mut().push_back(Answered { popped, start, last_pop, _memory: memory });
     }
 
     pub(super) fn count_output(&self, bytes: usize) {
@@ -90,9 +104,9 @@ impl UnsentPops {
 
 impl Drop for UnsentPops {
     fn drop(&mut self) {
-        for Answered { task, report, start, .. } in self.tasks.take() {
-            if let Some(ticket) = Ticket::new(&self.backend, &task) {
-                ticket.put_back(inverse::of_task(&task, report, self.sent.get().saturating_sub(start)));
+        for Answered { popped, start, .. } in self.tasks.take() {
+            if let Some(ticket) = Ticket::new(&self.backend, &popped.task) {
+                ticket.put_back(inverse::of_task(&popped, self.sent.get().saturating_sub(start)));
             }
         }
     }

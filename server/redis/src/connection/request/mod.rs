@@ -363,6 +363,10 @@ impl Parser {
 }
 
 fn number(text: &[u8]) -> Option<i64> {
+    // Nearly all lengths are a few digits, which cannot overflow.
+    if (1..10).contains(&text.len()) && text.iter().all(u8::is_ascii_digit) {
+        return Some(text.iter().fold(0, |number, digit| 10 * number + i64::from(digit - b'0')));
+    }
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
