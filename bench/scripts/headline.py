@@ -4,16 +4,21 @@
 usage: bench/scripts/headline.py [--directory DIR] [--rounds 5] [--seconds 2] [SECTION ...]
 (kube-apiserver, openssl and node must be on the PATH, too)
 
-sections (without any: the first two):
+sections (without any: the first four):
   etcd     etcd's API, beside etcd
-  valkey   queues, scripts and reads on one node, beside Valkey
+  own      drey's own API, beside etcd
+  valkey   strings, queues and scripts on one node, beside Valkey
+  replicas three nodes, beside a Valkey with two replicas whose clients send WAITAOF
   delay    500 clients of one queue on three nodes, with and without 1 ms of delay between these
   tenants  the CPU time for a put with its event, in one keyspace and in 100
   cold     updates of 500,000 keys of 4 KiB, and a queue outside the page cache
+
+With --release, an earlier program of drey also takes its turns in own, valkey and replicas.
 """
 
 import contextlib
 import itertools
+from collections.abc import Iterator
 from functools import partial
 
 import api_server
@@ -22,7 +27,7 @@ import relay
 import speed
 import tenants
 from etcd_api import EtcdBenchmark
-from queues import DEPTH, LOADS, SMALL, QueueBenchmark, rate
+from queues import COMMANDS, DEPTH, LOADS, SMALL, QueueBenchmark, rate
 from speed import KEYS, ROWS, WARMUP_SECONDS, System, evict, redis_rate, table, wait_until_quiet
 
 COLD_KEYS = 500_000
@@ -36,25 +41,16 @@ class Headline(QueueBenchmark, EtcdBenchmark):
 
     def etcd(self) -> None:
         common = f"--key-count {KEYS} --connections 16 --to leader"
-
-        def cpu_us(system: System) -> float:
-            pids = ",".join(str(node.process.pid) for node in system.nodes if node.process)
-            words = f"{common} {ROWS['puts, 1,000 clients']} --server-pids {pids}"
-            return self.figure(system, words, "server_cpu_us_per_op")
-
         with self.clusters("etcd") as systems:
             def compare(row: str) -> None:
                 self.compare(row, *(partial(self.figure, system, f"{common} {ROWS[row]}") for system in systems))
 
             table("through etcd's API", systems[0].name, "drey")
-            for row in ("puts, 1 client", "puts, 64 clients", "puts, 1,000 clients"):
-                compare(row)
-            self.compare("µs of CPU for such a put", *(partial(cpu_us, system) for system in systems))
+            compare("puts, 1 client")
             if self.is_selected("gets, 1,000 clients"):
                 for system in systems:
                     self.load(system, f"{common} {ROWS['gets, 1,000 clients']} --duration {WARMUP_SECONDS}s")
             compare("gets, 1,000 clients")
-            compare("ranges of 100 keys, 16 clients")
         row = "µs of CPU for a write of kube-apiserver, one node"
         if self.is_selected(row):
             with contextlib.ExitStack() as cleanup:
@@ -62,25 +58,57 @@ class Headline(QueueBenchmark, EtcdBenchmark):
                 servers = [cleanup.enter_context(api_server.running(node)) for node in nodes]
                 self.compare(row, *(partial(server.store_cpu_us, self.options.seconds) for server in servers))
 
+    @contextlib.contextmanager
+    def beside(self, peer: str, nodes: int, subject: str) -> Iterator[list[System]]:
+        """Runs a peer, drey and perhaps its release, and begins their table."""
+        names = [self.peer(peer), "drey", *(["release"] if self.options.release else [])]
+        with contextlib.ExitStack() as cleanup:
+            table(subject, *names)
+            yield [cleanup.enter_context(self.running(name, nodes)) for name in names]
+
+    def own(self) -> None:
+        common = f"--key-count {KEYS} --connections 16 --to leader"
+        with self.beside("etcd", 3, "through drey's own API") as systems:
+            for system in systems:
+                self.fill(system, f"--key-count {KEYS}")
+            for row in ("puts, 64 clients", "puts, 1,000 clients", "gets, 64 clients", "gets, 1,000 clients"):
+                if row == "gets, 64 clients":
+                    for system in systems:
+                        self.load(system, f"{common} {ROWS['gets, 1,000 clients']} --duration {WARMUP_SECONDS}s")
+                self.compare(row, *(partial(self.figure, system, f"{common} {ROWS[row]}") for system in systems))
+
+    def replicas(self) -> None:
+        def writes(system: System, words: str) -> float:
+            if system.name != "Valkey":
+                return hot_key.Load(system.nodes, words, 50, self.options.seconds).rate()
+            speed.run(*hot_key.tool("cli", system.nodes[0]), "WAITAOF", "1", "2", "60000")
+            # Each write and its WAITAOF share one round trip.
+            count = 2 * COMMANDS * self.options.seconds
+            return rate(system, f"{words} ; WAITAOF 1 1 0", count, "-P 2 -r 1000") / 2
+
+        with self.beside("Valkey", 3, "writes that two of three nodes have synced") as systems:
+            for words in (f"SET key:__rand_int__ {'x' * 256}", "LPUSH list job", "ZADD zset __rand_int__ __rand_int__"):
+                self.compare(words.split()[0], *(partial(writes, system, words) for system in systems))
+
     def valkey(self) -> None:
-        with self.running(self.peer("Valkey"), 1) as peer, self.running("drey", 1) as drey:
-            systems, seconds = (peer, drey), self.options.seconds
-            table("through Redis's protocol", peer.name, "drey")
+        seconds = self.options.seconds
+        with self.beside("Valkey", 1, "through Redis's protocol") as systems:
+            for command, depth in itertools.product(("set", "get"), (1, 16)):
+                row = command.upper() + (f", in pipelines of {depth}" if depth > 1 else "")
+                if self.is_selected(row):
+                    for system, warming in itertools.product(systems, ("set", command)):
+                        redis_rate(system, warming, 64, 4 * KEYS)
+                    # valkey-benchmark takes a number of requests, not a duration.
+                    count = int(redis_rate(systems[1], command, depth, depth * KEYS // 4) * seconds)
+                    self.compare(row, *(partial(redis_rate, one, command, depth, count) for one in systems))
             commands = {words.split()[0]: words for words in LOADS}
             for name in ("LPUSH", "RPOP", "HSET", "ZADD", "XADD"):
                 self.compare(name, *(partial(self.measure, one, commands[name], SMALL) for one in systems))
-            scripts = (hot_key.Load(one.nodes, "small script", 50, seconds).rate for one in systems)
-            self.compare("a script on one key", *scripts)
+            for row, load in (("a script on one key", "small script"), ("a rate limiter", "expiring keys")):
+                self.compare(row, *(hot_key.Load(one.nodes, load, 50, seconds).rate for one in systems))
             for name in ("LPUSH", "ZADD"):
                 pipelined = (partial(self.measure, one, commands[name], SMALL, 16) for one in systems)
                 self.compare(f"{name}, in pipelines of 16", *pipelined)
-            for row, depth in (("GET", 1), ("GET, in pipelines of 16", 16)):
-                if self.is_selected(row):
-                    for system in systems:
-                        redis_rate(system, "set", 16, 5 * KEYS)
-                        redis_rate(system, "get", 16, 5 * KEYS)
-                    count = int(redis_rate(drey, "get", depth, depth * KEYS // 4) * seconds)
-                    self.compare(row, *(partial(redis_rate, one, "get", depth, count) for one in systems))
             self.compare("jobs of BullMQ", *(partial(self.jobs_rate, one) for one in systems))
 
     def delay(self) -> None:
@@ -130,4 +158,4 @@ class Headline(QueueBenchmark, EtcdBenchmark):
 
 
 if __name__ == "__main__":
-    speed.main(Headline, __doc__, ["etcd", "valkey", "delay", "tenants", "cold"], 2)
+    speed.main(Headline, __doc__, ["etcd", "own", "valkey", "replicas", "delay", "tenants", "cold"])

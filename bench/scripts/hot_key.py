@@ -26,10 +26,10 @@ LOADS = {
 
 
 class Load:
-    """Clients that are spread over some nodes."""
+    """Clients that are spread over some nodes. They send one of LOADS, or the command that is its name."""
 
     def __init__(self, nodes: list[Node], name: str, clients: int, seconds: int) -> None:
-        self.nodes, self.words, self.clients, self.seconds = nodes, LOADS[name].split(), clients, seconds
+        self.nodes, self.words, self.clients, self.seconds = nodes, LOADS.get(name, name).split(), clients, seconds
         self.commands = self.words.count(";") + 1
 
     def rate(self) -> float:

@@ -4,10 +4,9 @@
 usage: bench/scripts/speed.py [--directory DIR] [--rounds 5] [--seconds 2] [SECTION ...]
 (after cargo build --release --workspace; etcd, valkey-server, valkey-benchmark and fio on the PATH)
 
-sections (without any: the first four):
+sections (without any: the first three):
   leader     three nodes of drey and of etcd; all calls go to the leader
   spread     the same, with the clients spread over all nodes
-  redis      one node of drey and of Valkey, which syncs each write
   isolation  writers and a reader of cached keys, beside 256 readers of 2 GiB on the disk
   growth     one node with a million keys, and one with ten million
   scripts    scripts and transactions on one key, beside Valkey and on three nodes; an endless script
@@ -31,7 +30,7 @@ import statistics
 import subprocess
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from typing import Any, TypeVar
@@ -76,12 +75,12 @@ class Benchmark:
 
     @contextlib.contextmanager
     def running(self, name: str, count: int, adapt: Callable[[list[Node]], None] | None = None) -> Iterator[System]:
-        """Starts the nodes of `drey`, `before`, `etcd` or `Valkey`, and ends them afterwards."""
+        """Starts the nodes of `drey`, `before`, `release`, `etcd` or `Valkey`, and ends them afterwards."""
         with processes.new_directory(name, self.options.directory) as directory, contextlib.ExitStack() as cleanup:
             if name == "etcd":
                 nodes = processes.etcd_nodes(directory, count)
             elif name == "Valkey":
-                nodes = [valkey_node(directory)]
+                nodes = valkey_nodes(directory, count)
             else:
                 nodes = processes.drey_nodes(directory, count)
                 for node in nodes:
@@ -124,14 +123,15 @@ class Benchmark:
     def is_selected(self, row: str) -> bool:
         return re.search(self.options.rows, row) is not None
 
-    def compare(self, row: str, first: Measure, second: Measure) -> None:
-        """Prints a row: the medians of two alternating measurements, and the ratio of the second."""
+    def compare(self, row: str, *measures: Measure) -> None:
+        """Prints a row: the medians of alternating measurements, and their ratios to the first."""
         if self.is_selected(row):
-            print_row(row, self.alternate(first, second))
+            print_row(row, self.alternate(*measures))
 
-    def alternate(self, first: Callable[[], Result], second: Callable[[], Result]) -> list[tuple[Result, Result]]:
-        """Returns the two results of each round. The measurements take turns to begin a round."""
-        return [(second(), first())[::-1] if turn % 2 else (first(), second()) for turn in range(self.options.rounds)]
+    def alternate(self, *measures: Callable[[], Result]) -> list[list[Result]]:
+        """Returns the results of each round. Every second round takes the measurements in reverse."""
+        steps = (-1 if turn % 2 else 1 for turn in range(self.options.rounds))
+        return [[measure() for measure in measures[::step]][::step] for step in steps]
 
     @contextlib.contextmanager
     def clusters(self, drey_target: str = "drey") -> Iterator[tuple[System, System]]:
@@ -176,20 +176,6 @@ class Benchmark:
         with self.clusters() as (peer, drey):
             table("µs", peer.name, "drey")
             self.compare("p99.9 of 64 writers", *(partial(self.figure, one, words, "p999_us") for one in (peer, drey)))
-
-    def redis(self) -> None:
-        with self.running("before" if self.options.before else "Valkey", 1) as peer, self.running("drey", 1) as drey:
-            table("commands a second", peer.name, "drey")
-            for system in (peer, drey):
-                redis_rate(system, "set", 16, 8 * KEYS)
-            for command, depth in (("set", 1), ("set", 16), ("get", 1), ("get", 16)):
-                if (command, depth) == ("get", 1):
-                    for system in (peer, drey):
-                        redis_rate(system, "get", 16, 5 * KEYS)
-                # valkey-benchmark takes a number of requests, not a duration.
-                count = int(redis_rate(drey, command, depth, depth * KEYS // 4) * self.options.seconds)
-                row = command.upper() + (f", in pipelines of {depth}" if depth > 1 else "")
-                self.compare(row, *(partial(redis_rate, system, command, depth, count) for system in (peer, drey)))
 
     def scripts(self) -> None:
         def rate(system: System, load: str, clients: int) -> Measure:
@@ -278,15 +264,18 @@ def summary_of(output: str) -> Summary:
     return summary
 
 
-def table(subject: str, first: str, second: str) -> None:
-    print(f"\n| {subject} | {first} | {second} | ratio (range) |\n| --- | ---: | ---: | ---: |", flush=True)
+def table(subject: str, first: str, second: str, *others: str) -> None:
+    columns = [first, second, "ratio (range)", *others]
+    print(f"\n| {subject} | {' | '.join(columns)} |\n| --- |{' ---: |' * len(columns)}", flush=True)
 
 
-def print_row(row: str, pairs: list[tuple[float, float]]) -> None:
-    one, other = (statistics.median(column) for column in zip(*pairs, strict=True))
-    ratios = [of_second / of_first for of_first, of_second in pairs]
+def print_row(row: str, rounds: Sequence[Sequence[float]]) -> None:
+    """Each round has a figure of each system. From the third system on, only the ratio to the first is printed."""
+    one, other, *_ = (statistics.median(column) for column in zip(*rounds, strict=True))
+    ratios, *further = zip(*([figure / first for figure in rest] for first, *rest in rounds), strict=True)
     spread = f"{min(ratios):.2f} to {max(ratios):.2f}"
-    print(f"| {row} | {one:,.0f} | {other:,.0f} | {statistics.median(ratios):.2f} ({spread}) |", flush=True)
+    more = "".join(f" {statistics.median(column):.2f} |" for column in further)
+    print(f"| {row} | {one:,.0f} | {other:,.0f} | {statistics.median(ratios):.2f} ({spread}) |{more}", flush=True)
 
 
 def note(figures: list[float], text: str) -> None:
@@ -296,12 +285,18 @@ def note(figures: list[float], text: str) -> None:
     figures.clear()
 
 
-def valkey_node(directory: pathlib.Path) -> Node:
-    (port,) = processes.free_ports(1)
-    data = directory / "valkey"
-    data.mkdir()
-    options = f"--port {port} --bind 127.0.0.1 --appendonly yes --appendfsync always".split()
-    return Node("valkey", f"127.0.0.1:{port}", data, ["valkey-server", "--dir", data, "--save", "", *options])
+def valkey_nodes(directory: pathlib.Path, count: int) -> list[Node]:
+    """Returns a primary and its replicas, which all sync each write."""
+    ports = processes.free_ports(count)
+    nodes: list[Node] = []
+    for port in ports:
+        data = directory / f"valkey-{port}"
+        data.mkdir()
+        options = f"--port {port} --bind 127.0.0.1 --appendonly yes --appendfsync always".split()
+        options += ["--replicaof", "127.0.0.1", str(ports[0])] if nodes else []
+        command = ["valkey-server", "--dir", data, "--save", "", *options]
+        nodes.append(Node(data.name, f"127.0.0.1:{port}", data, command))
+    return nodes
 
 
 def redis_rate(system: System, command: str, depth: int, count: int) -> float:
@@ -366,6 +361,7 @@ def main(
     parser.add_argument("--drey", type=pathlib.Path, default=processes.BINARIES / "drey")
     parser.add_argument("--bench", type=pathlib.Path, default=processes.BINARIES / "drey-bench")
     parser.add_argument("--before", type=pathlib.Path, metavar="DREY")
+    parser.add_argument("--release", type=pathlib.Path, metavar="DREY", help="a third system, in headline.py")
     options = parser.parse_args()
     if unknown := set(options.sections) - set(sections):
         parser.error(f"unknown sections: {', '.join(sorted(unknown))}")
@@ -374,4 +370,4 @@ def main(
 
 
 if __name__ == "__main__":
-    main(Benchmark, __doc__, ["leader", "spread", "redis", "isolation", "growth", "scripts", "tail", "api"])
+    main(Benchmark, __doc__, ["leader", "spread", "isolation", "growth", "scripts", "tail", "api"], 3)

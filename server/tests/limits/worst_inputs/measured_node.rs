@@ -47,15 +47,22 @@ impl MeasuredNode {
     /// Returns the result of some calls, and their cost. Fails if they end the node.
     pub(super) fn measure<T>(&mut self, what: &str, calls: impl FnOnce() -> T) -> (T, Cost) {
         self.take_cost(what);
-        (calls(), self.take_cost(what))
+        (calls(), self.take_cost(what).0)
     }
 
-    fn take_cost(&mut self, what: &str) -> Cost {
+    /// Returns the number of allocations during some calls.
+    pub(super) fn count_allocations(&mut self, what: &str, calls: impl FnOnce()) -> u64 {
+        self.take_cost(what);
+        calls();
+        self.take_cost(what).1
+    }
+
+    fn take_cost(&mut self, what: &str) -> (Cost, u64) {
         // If the node has ended, the read says so.
         drop(writeln!(self.process.stdin.as_mut().unwrap()));
         let numbers = serde_json::from_str(&self.line_after("cost: ", what)).unwrap();
-        let [peak_bytes, allocated_bytes, read_records, read_bytes]: [u64; 4] = numbers;
-        Cost { peak_bytes, allocated_bytes, read_records, read_bytes }
+        let [peak_bytes, allocated_bytes, read_records, read_bytes, allocations]: [u64; 5] = numbers;
+        (Cost { peak_bytes, allocated_bytes, read_records, read_bytes }, allocations)
     }
 
     fn line_after(&mut self, mark: &str, what: &str) -> String {
@@ -93,8 +100,13 @@ fn report_costs() {
         let (bytes, reads) = (LIVE_BYTES.load(Relaxed), StoreReads::so_far());
         let peak_bytes = (PEAK_BYTES.swap(bytes, Relaxed) - bytes_before).max(0).cast_unsigned();
         let allocated_bytes = ALLOCATED_BYTES.swap(0, Relaxed);
-        let cost =
-            [peak_bytes, allocated_bytes, reads.records - reads_before.records, reads.bytes - reads_before.bytes];
+        let cost = [
+            peak_bytes,
+            allocated_bytes,
+            reads.records - reads_before.records,
+            reads.bytes - reads_before.bytes,
+            ALLOCATIONS.swap(0, Relaxed),
+        ];
         println!("cost: {cost:?}");
         (bytes_before, reads_before) = (bytes, reads);
     }
@@ -105,6 +117,7 @@ static IS_COUNTING: AtomicBool = AtomicBool::new(false);
 static LIVE_BYTES: AtomicI64 = AtomicI64::new(0);
 static PEAK_BYTES: AtomicI64 = AtomicI64::new(0);
 static ALLOCATED_BYTES: AtomicU64 = AtomicU64::new(0);
+static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
@@ -113,6 +126,7 @@ struct Counting;
 
 fn count(allocated_bytes: usize, freed_bytes: usize) {
     if IS_COUNTING.load(Relaxed) {
+        ALLOCATIONS.fetch_add((allocated_bytes > 0).into(), Relaxed);
         let growth = allocated_bytes as i64 - freed_bytes as i64;
         let live = LIVE_BYTES.fetch_add(growth, Relaxed) + growth;
         if growth > 0 {

@@ -12,6 +12,7 @@ mod neighbor;
 mod redis;
 mod rest;
 mod target;
+mod usual_calls;
 
 use std::collections::BTreeSet;
 use std::fmt::Write;

@@ -1,0 +1,106 @@
+//! The budgets of allocations for the most frequent calls. `bench/scripts/counts.py` has those of instructions.
+
+use std::fmt::Write;
+use std::io::BufReader;
+use std::net::TcpStream;
+
+use bytes::Bytes;
+use drey_client::proto;
+use drey_etcd_api as etcd;
+use prost::Message;
+
+use super::measured_node::MeasuredNode;
+use crate::support::redis::Redis;
+
+/// The node may still allocate for a call after its reply. That is rounded away in a sample of so many calls.
+const CALLS_PER_SAMPLE: u64 = 8;
+/// Timers and full pages only add allocations, so the lowest sample counts. A busy machine needs more samples.
+const SAMPLES_MIN: usize = 20;
+const SAMPLES_MAX: usize = 500;
+
+/// Each command has the depth of its pipeline, and the budget of all of it. `#` is another number each time.
+const COMMANDS: [(&str, usize, u64); 10] = [
+    ("SET key value", 1, 45),
+    ("SET key value", 16, 191),
+    ("GET key", 1, 23),
+    ("GET key", 16, 98),
+    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 sum", 1, 121),
+    ("LPUSH list job", 1, 80),
+    ("LPUSH list job", 16, 262),
+    ("RPOP list", 1, 110),
+    ("HSET hash field #", 1, 77),
+    ("ZADD zset # member", 1, 92),
+];
+
+fn grpc_calls() -> [(&'static str, Vec<u8>, u64); 4] {
+    let key = || Bytes::from("key");
+    [
+        ("/drey.v1.Kv/Put", proto::PutRequest { key: key(), value: key(), ..Default::default() }.encode_to_vec(), 42),
+        ("/drey.v1.Kv/Get", proto::GetRequest { key: key(), ..Default::default() }.encode_to_vec(), 23),
+        (
+            "/etcdserverpb.KV/Put",
+            etcd::PutRequest { key: key(), value: key(), ..Default::default() }.encode_to_vec(),
+            68,
+        ),
+        ("/etcdserverpb.KV/Range", etcd::RangeRequest { key: key(), ..Default::default() }.encode_to_vec(), 33),
+    ]
+}
+
+/// A budget that is too high would hide later additions, so that is a fault too.
+fn check(node: &mut MeasuredNode, what: &str, budget: u64, faults: &mut String, mut call: impl FnMut()) {
+    let mut lowest = u64::MAX;
+    for sample in 1..=SAMPLES_MAX {
+        let allocations = node.count_allocations(what, || (0..CALLS_PER_SAMPLE).for_each(|_| call()));
+        lowest = lowest.min((allocations + CALLS_PER_SAMPLE / 2) / CALLS_PER_SAMPLE);
+        if sample >= SAMPLES_MIN && lowest <= budget {
+            break;
+        }
+    }
+    println!("{what}: {lowest}");
+    if !(budget - budget / 25..=budget).contains(&lowest) {
+        writeln!(faults, "{what} makes {lowest} allocations, and its budget is {budget}").unwrap();
+    }
+}
+
+#[test]
+fn redis_commands_keep_their_budgets_of_allocations() {
+    let mut node = MeasuredNode::start("--runtime epoll");
+    let mut client = Redis(BufReader::new(TcpStream::connect(&node.address).unwrap()));
+    let mut faults = String::new();
+    let mut numbers = 0_u64..;
+    for (command, depth, budget) in COMMANDS {
+        check(&mut node, &format!("{depth} x {command}"), budget, &mut faults, || {
+            let line = command.replace('#', &numbers.next().unwrap().to_string());
+            let first = client.request(&vec![line; depth].join("\r\n"));
+            assert!(!first.starts_with('-') && first != "$-1", "{command}: {first}");
+            (1..depth).for_each(|_| drop(client.reply()));
+        });
+    }
+    assert!(faults.is_empty(), "\n{faults}");
+}
+
+#[test]
+fn grpc_calls_keep_their_budgets_of_allocations() {
+    let mut node = MeasuredNode::start("--runtime epoll");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let socket = runtime.block_on(tokio::net::TcpStream::connect(&node.address)).unwrap();
+    socket.set_nodelay(true).unwrap();
+    let (mut client, connection) = runtime.block_on(h2::client::handshake(socket)).unwrap();
+    runtime.spawn(connection);
+    let mut faults = String::new();
+    for (path, message, budget) in grpc_calls() {
+        let frame = Bytes::from([&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat());
+        let mut call = async || {
+            let request = http::Request::post(format!("http://drey{path}")).header("content-type", "application/grpc");
+            let (response, mut requests) = client.send_request(request.body(()).unwrap(), false).unwrap();
+            requests.send_data(frame.clone(), true).unwrap();
+            let mut body = response.await.unwrap().into_body();
+            while let Some(data) = body.data().await {
+                body.flow_control().release_capacity(data.unwrap().len()).unwrap();
+            }
+            assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
+        };
+        check(&mut node, path, budget, &mut faults, || runtime.block_on(call()));
+    }
+    assert!(faults.is_empty(), "\n{faults}");
+}
