@@ -44,7 +44,10 @@ class Faults:
             process = machine.process
             process.send_signal(signal.SIGSTOP)
             try:
-                self.timeline.sleep(chance.uniform(*FROZEN_S))
+                # Another step may kill the process. Its successor is not frozen.
+                deadline = time.monotonic() + chance.uniform(*FROZEN_S)
+                while time.monotonic() < deadline and process.poll() is None:
+                    self.timeline.sleep(0.05)
             finally:
                 process.send_signal(signal.SIGCONT)
 
