@@ -114,6 +114,7 @@ pub mod internal {
     pub use crate::input::Input;
     pub use crate::knobs::Knob;
     pub use crate::machine::keys::{is_history, is_read_before_format, stretch_prefix};
+    pub use crate::machine::settings::{LimitsChange, Policy};
     #[cfg(feature = "mutations")]
     pub use crate::mutation::switch::set_mutation;
     pub use crate::operation::typed::{
@@ -133,6 +134,11 @@ pub mod internal {
     pub use crate::storage_jobs::long_jobs::Pause;
     pub use crate::storage_jobs::reader::Started;
     pub use crate::wire::envelope::{Body, Envelope};
+
+    /// Users, roles and grants for keys.
+    pub mod access {
+        pub use crate::system::access::*;
+    }
 
     /// The fields of protobuf messages.
     pub mod protobuf {

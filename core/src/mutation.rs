@@ -113,6 +113,7 @@ mutations! {
     ImportedKeysExpire = 161, "keys expire in a bucket that is importing";
     ImportTakesOtherWrites = 162, "a bucket that is importing takes the writes of other clients";
     ImportRepeatsSteps = 163, "a step of an import is applied whatever its sequence number is";
+    DefaultTtlEvicted = 164, "a key is evicted although its time to live is the default of its bucket";
 }
 
 impl ExtraMutation {

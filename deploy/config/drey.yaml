@@ -197,3 +197,12 @@
 
 # Maximum size of a write through etcd's API; more than 64MiB count as that
 #max-request-bytes: "1536KiB"
+
+# Oldest version of TLS that the node accepts: 1.2 or 1.3
+#tls-min-version: "1.2"
+
+# Lifetime of dashboard sessions and of all login tokens of etcd's API, such as 15m
+#login-ttl: "15m"
+
+# Log who writes which keys of these buckets, such as config,app-*
+#audit-writes: "config,app-*"

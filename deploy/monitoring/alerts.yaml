@@ -179,3 +179,12 @@ groups:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of {{ $labels.limit }}"
           action: Close idle clients, spread them over the nodes, or raise the limit.
           runbook: docs/operations.md#connections-are-refused
+
+      - alert: DreyCredentialExpires
+        expr: drey_findings{job="drey", kind=~"certificate_ends|token_ends"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A certificate of {{ $labels.instance }}, or a token in use there, expires soon"
+          action: "`drey cluster` names it. Renew the certificate, or run `drey token update NAME --expires TIME`."
+          runbook: docs/security.md#expiry

@@ -73,3 +73,16 @@ tests:
       - {series: 'drey_limit_max{job="drey", instance="a", limit="open_files"}', values: 100x480}
     promql_expr_test:
       - {expr: count(ALERTS), eval_time: 475m}
+
+  - name: a certificate and a token expire soon
+    interval: 1m
+    input_series:
+      - {series: 'drey_findings{job="drey", instance="a", kind="certificate_ends"}', values: 1x10}
+      - {series: 'drey_findings{job="drey", instance="a", kind="token_ends"}', values: 1x10}
+      - {series: 'drey_findings{job="drey", instance="b", kind="token_ends"}', values: 0x10}
+      - {series: 'drey_findings{job="drey", instance="b", kind="no_backup"}', values: 1x10}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="DreyCredentialExpires", alertstate="firing"})
+        eval_time: 8m
+        exp_samples:
+          - {labels: '{instance="a"}', value: 2}

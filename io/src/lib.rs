@@ -116,6 +116,7 @@ pub mod transaction {
 /// What only drey's own server needs. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::auth::last_uses::{LastUses, UseTimes};
     pub use crate::backup::{LedGroup, RestoredIdentities, Shipped, WithIdentities};
     pub use crate::extension::extend_with;
     pub use crate::files::disk_probe::does_disk_hang;
@@ -184,6 +185,11 @@ pub mod internal {
     /// Returns when a node's certificate expires.
     pub fn certificate_end(node: &crate::NodeHandle) -> Option<std::time::SystemTime> {
         node.shared.trust.certificate_end()
+    }
+
+    /// Returns the certificates of a node's CAs, and those of its clients that end soon.
+    pub fn other_certificates(node: &crate::NodeHandle) -> [Vec<drey_tls::Holder>; 2] {
+        node.shared.trust.other_certificates()
     }
 
     /// Returns the maximum number of a node's client connections.

@@ -55,6 +55,7 @@ impl Loader {
             }
             // The bucket is new, so only an earlier attempt can have set any.
             Part::Functions(functions) => vec![Write::SetFunctions { former: Version(0), functions }],
+            Part::Limits(limits) => vec![Write::SetLimits(limits)],
             Part::Record(_) | Part::Identities(_) | Part::Protection => Vec::new(),
         };
         let commands: Vec<_> =

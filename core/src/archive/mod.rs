@@ -20,6 +20,8 @@
 //!   128 history       a part of the bucket's history, as `machine::history::export` describes
 //!   129 identities    the cluster's identities, as `system::identities` describes
 //!   130 protection    nothing: the bucket is protected
+//!   131 limits        the limits and the policy of a bucket that was changed, as `machine::quotas::settings` describes
+//!   132 users         users and roles, as `system::access::directory` describes, in place of `identities`
 //! entry:        flags u8 | key length u16 | key | value length u32 | value | version u64
 //!               | [remaining time to live in ms u64]
 //! cluster, program, name:  length u8 | text
@@ -29,7 +31,7 @@
 //! their flag is set: bit 0 for the time to live, bit 1 for the maximum size.
 //!
 //! The order is: source, perhaps `identities`, then for each bucket `bucket`, any number of `history`
-//! and then of `entries` and `collections`, perhaps `functions` and `protection`, `end of bucket`, and
+//! and then of `entries` and `collections`, perhaps `functions`, `protection` and `limits`, `end of bucket`, and
 //! finally `end`.
 //!
 //! The checksum is the XXH3 (64 bits) of the previous block's checksum, the
@@ -85,6 +87,8 @@ const HISTORY: u8 = 128;
 /// Earlier versions skip it, and restore the buckets.
 const IDENTITIES: u8 = 129;
 const PROTECTION: u8 = 130;
+const LIMITS: u8 = 131;
+const USERS: u8 = 132;
 
 const HAS_TTL: u8 = 1;
 const HAS_MAX_BYTES: u8 = 1 << 1;

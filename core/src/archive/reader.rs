@@ -6,13 +6,14 @@ use bytes::Bytes;
 
 use super::{
     ArchiveError, ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES,
-    FUNCTIONS, HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, IDENTITIES, LZ4, MAGIC, OPTIONAL, PAYLOAD_BYTES_MAX,
-    PROTECTION, SOURCE, Source, UNCOMPRESSED, VERSION, checksum, header,
+    FUNCTIONS, HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, IDENTITIES, LIMITS, LZ4, MAGIC, OPTIONAL,
+    PAYLOAD_BYTES_MAX, PROTECTION, SOURCE, Source, UNCOMPRESSED, USERS, VERSION, checksum, header,
 };
 use crate::codec::Codec;
 use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::collection;
 use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
+use crate::machine::settings::LimitsChange;
 use crate::name::BucketName;
 use crate::operation::Entry;
 use crate::system::Identities;
@@ -58,6 +59,9 @@ pub enum Part {
     /// The bucket is protected.
     #[doc(hidden)]
     Protection,
+    /// The limits and the policy of the bucket.
+    #[doc(hidden)]
+    Limits(LimitsChange),
 }
 
 /// An archive that is being read.
@@ -146,7 +150,7 @@ impl<R: Read> Reader<R> {
         while let Some(part) = self.next_part()? {
             match part {
                 Part::Record(record) => return Ok(Some(record)),
-                Part::History(_) | Part::Functions(_) | Part::Identities(_) | Part::Protection => {}
+                Part::History(_) | Part::Functions(_) | Part::Identities(_) | Part::Protection | Part::Limits(_) => {}
                 Part::Collections { .. } => {
                     return Err(ArchiveError::Newer("it has collections, which only `next_part` reads".to_owned()));
                 }
@@ -168,8 +172,14 @@ impl<R: Read> Reader<R> {
             if kind == PROTECTION && self.bucket.is_some() {
                 return Ok(Some(Part::Protection));
             }
-            if kind == IDENTITIES && self.buckets == 0 {
-                return identities(payload).map(Part::Identities).map(Some).map_err(|error| damaged(at, error));
+            if kind == LIMITS && self.bucket.is_some() {
+                return LimitsChange::from_bytes(payload)
+                    .map(Part::Limits)
+                    .map(Some)
+                    .map_err(|error| damaged(at, error));
+            }
+            if matches!(kind, IDENTITIES | USERS) && self.buckets == 0 {
+                return identities(kind, payload).map(Part::Identities).map(Some).map_err(|error| damaged(at, error));
             }
             if let (COLLECTIONS, Some(count)) = (kind, &mut self.bucket) {
                 let (read_ms, parts) = collections(payload).map_err(|error| damaged(at, error))?;
@@ -293,9 +303,11 @@ fn source(payload: Bytes) -> Result<Source, DecodeError> {
     Ok(Source { written_ms, cluster: text()?, program: text()? })
 }
 
-fn identities(payload: Bytes) -> Result<Identities, DecodeError> {
-    let identities = Identities::take(&mut Cursor::new(payload))?;
-    let are_valid = identities.iter().all(|identity| identity.validate().is_ok());
+fn identities(kind: u8, payload: Bytes) -> Result<Identities, DecodeError> {
+    let take = if kind == USERS { Identities::take_records } else { Identities::take };
+    let identities = take(&mut Cursor::new(payload))?;
+    let are_valid = identities.records().all(|record| record.validate().is_ok())
+        && (kind == USERS || identities.iter().all(|identity| identity.validate().is_ok()));
     are_valid.then_some(identities).ok_or(DecodeError("an identity is invalid"))
 }
 

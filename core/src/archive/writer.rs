@@ -4,9 +4,11 @@ use bytes::{BufMut, Bytes};
 
 use super::{
     ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES, FUNCTIONS,
-    HAS_MAX_BYTES, HAS_TTL, HISTORY, IDENTITIES, LZ4, PROTECTION, SOURCE, Source, UNCOMPRESSED, checksum, header,
+    HAS_MAX_BYTES, HAS_TTL, HISTORY, IDENTITIES, LIMITS, LZ4, PROTECTION, SOURCE, Source, UNCOMPRESSED, USERS,
+    checksum, header,
 };
 use crate::codec::Codec;
+use crate::machine::settings::LimitsChange;
 use crate::operation::typed::{Content, Entry};
 use crate::system::Identities;
 
@@ -43,7 +45,7 @@ impl Writer {
     pub fn identities(&mut self, identities: &Identities) -> Bytes {
         let mut payload = Vec::new();
         identities.encode(&mut payload);
-        self.block(IDENTITIES, &payload)
+        self.block(if identities.has_records() { USERS } else { IDENTITIES }, &payload)
     }
 
     /// Starts a bucket.
@@ -101,6 +103,12 @@ impl Writer {
     #[doc(hidden)]
     pub fn functions(&mut self, functions: &[u8]) -> Bytes {
         self.block(FUNCTIONS, functions)
+    }
+
+    /// Adds the limits of a bucket with a policy, after its entries.
+    #[doc(hidden)]
+    pub fn limits(&mut self, limits: LimitsChange) -> Bytes {
+        self.block(LIMITS, &limits.to_bytes())
     }
 
     /// Marks the bucket as protected, after its entries.

@@ -15,6 +15,7 @@ mod macros;
 pub(crate) mod protobuf;
 
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
 
@@ -124,6 +125,7 @@ fixed! {
     u64: 8, |value, out| out.put_u64_le(value), |input| input.u64();
     i64: 8, |value, out| out.put_i64_le(value), |input| input.u64().map(u64::cast_signed);
     usize: 8, |value, out| out.put_u64_le(value as u64), |input| input.u64().map(|number| number as usize);
+    [u8; 32]: 32, |value, out| out.put_slice(&value), |input| input.take(32).map(|it| std::array::from_fn(|at| it[at]));
 }
 
 impl Codec for Bytes {
@@ -184,6 +186,20 @@ impl<T: Codec> Codec for Box<T> {
 
     fn take(input: &mut Cursor, depth: usize) -> Result<Self, DecodeError> {
         T::take(input, depth).map(Box::new)
+    }
+
+    fn encoded_len(&self) -> usize {
+        T::encoded_len(self)
+    }
+}
+
+impl<T: Codec> Codec for Arc<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        T::put(self, out);
+    }
+
+    fn take(input: &mut Cursor, depth: usize) -> Result<Self, DecodeError> {
+        T::take(input, depth).map(Arc::new)
     }
 
     fn encoded_len(&self) -> usize {

@@ -19,7 +19,8 @@ impl From<Vec<Part>> for Parts {
 
 impl Parts {
     /// Fails if a list is longer than a replica reads.
-    pub(crate) fn decode(&self) -> Result<Vec<Part>, Error> {
+    /// Returns the parts.
+    pub fn decode(&self) -> Result<Vec<Part>, Error> {
         Vec::from_bytes(self.0.clone()).map_err(|error| Error::invalid(format!("the parts cannot be read: {error}")))
     }
 

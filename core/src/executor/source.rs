@@ -217,7 +217,8 @@ impl Source {
 
     pub(super) fn full_bucket(&self) -> Option<FullBucket> {
         let (bytes, max_bytes) = self.size_and_bound()?;
-        (bytes >= max_bytes).then_some(FullBucket { max_bytes, bytes })
+        let accepted_bytes = self.view.catalog(self.group).ok()?.accepted_size(&self.bucket)?;
+        (bytes >= max_bytes).then_some(FullBucket { max_bytes, accepted_bytes, bytes })
     }
 
     pub(super) fn is_below_bound(&self) -> bool {

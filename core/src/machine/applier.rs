@@ -13,12 +13,14 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::archive::is_unfinished;
 use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::machine::feed::{RecentChange, RecentKind};
 use crate::machine::history::{Recorder, State};
 use crate::machine::keys::DataPrefix;
 use crate::machine::pending::{Access, Footprint, MemoryBounds, PendingWrites, SortedReads, Undo};
+use crate::machine::quotas::eviction::{Evictable, SET_BY_CLIENT};
 use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged};
 use crate::machine::reply::sizes::ReplySizes;
 use crate::machine::state::Machine;
@@ -26,7 +28,7 @@ use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::typed::{Entry, Reply};
 use crate::store::{Read, StoreError};
 use crate::types::{LogIndex, Term, Version};
-use crate::wire::format::FORMAT_WITH_BOUNDS;
+use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS};
 
 /// Why a write is not applied, or a read is not answered.
 #[derive(Debug)]
@@ -336,8 +338,11 @@ impl<'a> Applier<'a> {
         lineage: Lineage,
     ) {
         let new_expiry_ms = new.and_then(|record| record.expiry_ms);
+        // A restore names the time to live of each key, wherever it came from.
+        let origin = if self.format >= FORMAT_WITH_FORKS { new.and_then(|record| record.has_client_ttl) } else { None };
+        let has_client_ttl = origin == Some(true) && !is_unfinished(target.name);
         // A replayed value has no entry, so the write that replaces it cannot rely on one.
-        if (old_expiry_ms != new_expiry_ms || (target.has_history && new_expiry_ms.is_some()))
+        if (old_expiry_ms != new_expiry_ms || ((origin.is_some() || target.has_history) && new_expiry_ms.is_some()))
             && self.recorder.replayed_ms.is_none()
         {
             let index = self.machine.generation().expiries(target.data_version);
@@ -346,8 +351,14 @@ impl<'a> Applier<'a> {
                 self.put_record(index.key(expiry_ms, key), None);
             }
             if let Some(expiry_ms) = new_expiry_ms {
-                self.put_record(index.key(expiry_ms, key), Some(Bytes::new()));
+                self.put_record(
+                    index.key(expiry_ms, key),
+                    Some(Bytes::from_static(if has_client_ttl { SET_BY_CLIENT } else { &[] })),
+                );
                 self.machine.due.add(target.data_version, expiry_ms);
+                if has_client_ttl || self.machine.policy(target.name).is_none_or(|policy| !policy.had_default_ttl) {
+                    self.machine.sizes.set_evictable(target.data_version, Evictable::Unknown);
+                }
             }
         }
         self.put_record(store_key, new.map(|record| ValueHeader { lineage, ..record.header() }.encode(&record.value)));

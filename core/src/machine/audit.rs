@@ -126,6 +126,9 @@ impl Machine {
         if self.imports.contains_key(name) {
             audit.require(&generation.import(name), "a bucket that is importing");
         }
+        if self.policy(name).is_some() {
+            audit.require(&generation.policy(name), "a bucket with a policy");
+        }
         if self.is_protected(name) {
             audit.require(&generation.protected(name), "a protected bucket");
         }

@@ -137,7 +137,9 @@ impl Applier<'_> {
     pub(super) fn check_not_imported(&self, Command { bucket, write, .. }: &Command) -> Result<(), Error> {
         match write {
             Write::DropBucket { .. } | Write::OpenSession | Write::Protect { .. } => Ok(()),
-            Write::SetBackup { .. } | Write::ChangeBackup(_) => Ok(()),
+            Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_) => Ok(()),
+            // An import may need more room. A default time to live would change the keys that it copies.
+            Write::SetLimits(change) if change.default_ttl_ms.flatten().is_none() => Ok(()),
             Write::Keyspace(KeyspaceWrite::Import { .. }) if self.machine.is_importing_keyspace(bucket) => Ok(()),
             // The last three change no key.
             Write::Replicate { .. }
@@ -221,6 +223,7 @@ impl Applier<'_> {
         self.drop_staged_copy(name)?;
         let bucket = *self.machine.bucket(name)?;
         self.create_bucket(copy, None, bucket.max_bytes, false, bucket.created_ms)?;
+        self.put_policy(copy, self.machine.policy(name).cloned());
         if let Some(history) = self.machine.histories.get(name) {
             self.set_history(copy, Some(history.keep_ms))?;
         }

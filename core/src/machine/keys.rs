@@ -8,14 +8,16 @@
 //! 01 | group | generation | 'b' | bucket name           a bucket's record
 //! 01 | group | generation | 'c' | history | position    a list of changes, see `machine::history`
 //! 01 | group | generation | 'd' | data version | key    a value record
-//! 01 | group | generation | 'e' | data version | expiry ms | key         nothing: the expiry index, see `machine::expiry`
+//! 01 | group | generation | 'e' | data version | expiry ms | key         the expiry index, see `machine::expiry`
 //! 01 | group | generation | 'f' | bucket name           a bucket's functions, see `machine::functions`
 //! 01 | group | generation | 'g' | bucket name           the protection of the bucket, see `machine::protection`
 //! 01 | group | generation | 'h' | history | …           a value record that a change has replaced, see `machine::history`
 //! 01 | group | generation | 'i' | bucket name           the import of the bucket, see `machine::imports`
 //! 01 | group | generation | 'l' | history | …           the leases of a keyspace, see `machine::keyspace`
 //! 01 | group | generation | 'm'                         the members, in the system group
+//! 01 | group | generation | 'm' | name                  a user, a role or a revoked certificate, see `system::access`
 //! 01 | group | generation | 'p' | data version          nothing: the keys with this data version, or of this history, are still to be purged
+//! 01 | group | generation | 'q' | bucket name           the policy of the bucket, see `machine::quotas`
 //! 01 | group | generation | 'r' | place                 a round that has succeeded, see `machine::rounds::links`
 //! 01 | group | generation | 's' | session               a session
 //! 01 | group | generation | 's' | session | sequence    a reply that the session keeps
@@ -75,6 +77,8 @@ pub(crate) const KIND_FUNCTIONS: u8 = b'f';
 pub(crate) const KIND_PROTECTED: u8 = b'g';
 /// The kind of the record of an import.
 pub(crate) const KIND_IMPORT: u8 = b'i';
+/// The kind of the policy of a bucket.
+pub(crate) const KIND_POLICY: u8 = b'q';
 /// The kind of the members' record.
 pub const KIND_MEMBERS: u8 = b'm';
 /// The kind of the mark of a dropped or emptied bucket.
@@ -294,6 +298,11 @@ impl Generation {
     /// Returns the key of the record of a bucket's import.
     pub(crate) fn import(&self, name: &BucketName) -> Bytes {
         self.0.byte(KIND_IMPORT).joined(name.as_bytes()).into()
+    }
+
+    /// Returns the key of a bucket's policy.
+    pub(crate) fn policy(&self, name: &BucketName) -> Bytes {
+        self.0.byte(KIND_POLICY).joined(name.as_bytes()).into()
     }
 
     /// Returns the key of the mark of a protected bucket.

@@ -55,13 +55,13 @@ pub(crate) mod pieces;
 mod protection;
 mod purge;
 mod quorum_loss;
+mod quotas;
 mod read;
 mod record;
 pub(crate) mod reply;
 pub(crate) mod rounds;
 mod scan;
 mod sessions;
-mod sizes;
 mod state;
 mod store_check;
 #[cfg(test)]
@@ -72,9 +72,11 @@ mod writes;
 pub use crate::codec::DecodeError;
 pub use crate::released::Replies;
 pub use digest::Digest;
+pub(crate) use quotas::eviction::{CARRIED_TTL, SET_BY_CLIENT};
+pub(crate) use quotas::settings;
+pub use quotas::sizes::{BucketBound, BucketBounds};
 pub use record::Bucket;
 pub use scan::{Scan, ScanEnd};
-pub use sizes::{BucketBound, BucketBounds};
 pub use state::Machine;
 
 pub use applier::Failure;

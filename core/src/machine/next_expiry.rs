@@ -51,6 +51,11 @@ impl NextExpiries {
         self.running().map(|(_, first_ms)| *first_ms).min()
     }
 
+    /// Returns a time before which a bucket's index has no entry, unless it is empty.
+    pub(super) fn of(&self, data_version: Version) -> Option<u64> {
+        self.by_bucket.get(&data_version).copied()
+    }
+
     fn running(&self) -> impl Iterator<Item = (&Version, &u64)> {
         self.by_bucket.iter().filter(|(data_version, _)| !self.paused.contains(data_version))
     }

@@ -21,7 +21,7 @@ impl Machine {
         if let Some(members) = &mut self.members {
             let members = Arc::make_mut(members);
             members.keep_only(node)?;
-            writes.changes.insert(members_key, Some(members.encode()));
+            writes.changes.insert(members_key, Some(members.encode_for_store()));
         }
         self.enter_epoch(epoch, &mut writes);
         self.meta.configuration = Configuration::of([node]).encode();

@@ -38,6 +38,9 @@ pub(crate) struct Catalog {
     pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
     pub(super) histories: Arc<Histories>,
     pub(super) protected: Arc<BTreeMap<BucketName, super::protection::Protection>>,
+    pub(super) policies: Arc<super::quotas::settings::Policies>,
+    /// The sizes above which the reserves of full buckets begin, by data version.
+    reserves: BTreeMap<Version, u64>,
     pub(super) imports: Arc<super::imports::Imports>,
     pub(super) key_counts: KeyCounts,
     pub(super) walls_ahead_ms: i64,
@@ -61,6 +64,8 @@ impl Machine {
             buckets: Arc::clone(&self.buckets),
             histories: Arc::clone(&self.histories),
             protected: Arc::clone(&self.protected),
+            policies: Arc::clone(&self.policies),
+            reserves: self.sizes.reserves(),
             imports: Arc::clone(&self.imports),
             key_counts: self.key_counts.clone(),
             walls_ahead_ms: self.meta.stamp.walls_ahead_ms,
@@ -130,6 +135,11 @@ impl Catalog {
     /// Returns the size of a bucket that has a bound and is fully counted.
     pub(crate) fn bounded_size(&self, name: &BucketName) -> Option<u64> {
         self.sizes.get(&self.buckets.get(name)?.data_version()).copied()
+    }
+
+    /// Returns the size that a bucket had when it last accepted new data, or got new limits.
+    pub(crate) fn accepted_size(&self, name: &BucketName) -> Option<u64> {
+        self.reserves.get(&self.buckets.get(name)?.data_version()).copied()
     }
 
     /// Returns the time up to which expired keys do not exist, even if the store still has them.

@@ -197,11 +197,14 @@ pub(crate) struct ValueRecord {
     pub(crate) value: Bytes,
     /// Whether the value is the head of a collection.
     pub(crate) is_head: bool,
+    /// Whether the write of this record names its time to live. Only the expiry index stores that.
+    /// It is None if the write keeps the time to live.
+    pub(crate) has_client_ttl: Option<bool>,
 }
 
 impl ValueRecord {
     pub(crate) fn plain(version: Version, expiry_ms: Option<u64>, value: Bytes) -> ValueRecord {
-        ValueRecord { version, expiry_ms, value, is_head: false }
+        ValueRecord { version, expiry_ms, value, is_head: false, has_client_ttl: None }
     }
 
     /// See [`ValueHeader::size`].
@@ -233,7 +236,7 @@ impl ValueRecord {
     pub(crate) fn decode(mut bytes: Bytes) -> Result<ValueRecord, DecodeError> {
         let (ValueHeader { version, expiry_ms, is_head, .. }, value) = ValueHeader::decode(&bytes)?;
         bytes.advance(bytes.len() - value.len());
-        Ok(ValueRecord { version, expiry_ms, value: bytes, is_head })
+        Ok(ValueRecord { version, expiry_ms, value: bytes, is_head, has_client_ttl: None })
     }
 
     pub(super) fn header(&self) -> ValueHeader {
@@ -272,7 +275,7 @@ impl StoredRecord {
 
 impl From<StoredRecord> for ValueRecord {
     fn from(StoredRecord { header, value }: StoredRecord) -> ValueRecord {
-        ValueRecord { version: header.version, expiry_ms: header.expiry_ms, value, is_head: header.is_head }
+        ValueRecord { is_head: header.is_head, ..ValueRecord::plain(header.version, header.expiry_ms, value) }
     }
 }
 

@@ -23,10 +23,10 @@ use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
 use crate::machine::pending::UndoLog;
 use crate::machine::pieces::StagedPieces;
+use crate::machine::quotas::sizes::Sizes;
 use crate::machine::record::{Bucket, Meta, damaged, read_kind};
 use crate::machine::sessions::idempotency::IdempotencyKeys;
 use crate::machine::sessions::{self, Sessions};
-use crate::machine::sizes::Sizes;
 use crate::name::BucketName;
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::shipping::{Position, wall_time_ms};
@@ -75,6 +75,7 @@ pub struct Machine {
     pub(super) former_names: Option<Bytes>,
     pub(super) with_functions: BTreeSet<BucketName>,
     pub(super) protected: Arc<BTreeMap<BucketName, super::protection::Protection>>,
+    pub(super) policies: Arc<super::quotas::settings::Policies>,
     pub(super) imports: Arc<super::imports::Imports>,
     /// A restore applies no further command once this bucket has this version. No replica has one.
     pub(crate) halt: Option<(BucketName, Version)>,
@@ -121,6 +122,7 @@ impl Machine {
             former_names: None,
             with_functions: BTreeSet::new(),
             protected: Arc::default(),
+            policies: Arc::default(),
             imports: Arc::default(),
             halt: None,
             pieces: StagedPieces::default(),
@@ -228,6 +230,7 @@ impl Machine {
         self.load_heaps(reader)?;
         self.load_functions(reader)?;
         self.load_protected(reader)?;
+        self.load_policies(reader)?;
         self.load_imports(reader)?;
         self.load_pieces(reader)?;
         self.has_rounds = !read_kind(reader, self.generation(), KIND_ROUND)?.is_empty();
@@ -237,8 +240,13 @@ impl Machine {
     fn load_members(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
         let key = self.generation().members();
         if let Some(bytes) = reader.get(&key)? {
-            let members = Members::decode(bytes).map_err(|error| damaged(&key, error))?;
+            let mut members = Members::decode(bytes).map_err(|error| damaged(&key, error))?;
             self.check_format(members.format())?;
+            for (key, record) in read_kind(reader, self.generation(), keys::KIND_MEMBERS)?.into_iter().skip(1) {
+                members
+                    .load_record(&self.generation().suffix(&key)[1..], &record)
+                    .map_err(|error| damaged(&key, error))?;
+            }
             self.members = Some(Arc::new(members));
         }
         Ok(())
@@ -377,6 +385,7 @@ impl Machine {
         ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
         ranges.extend(self.with_functions.first().map(|_| generation.kind_range(KIND_FUNCTIONS)));
         ranges.extend(self.protected.first_key_value().map(|_| generation.kind_range(KIND_PROTECTED)));
+        ranges.extend((!self.policies.is_empty()).then(|| generation.kind_range(keys::KIND_POLICY)));
         ranges.extend(self.imports.first_key_value().map(|_| generation.kind_range(KIND_IMPORT)));
         ranges.extend((!self.pieces.is_empty()).then(|| generation.kind_range(KIND_PIECE)));
         ranges.extend(self.has_rounds.then(|| generation.kind_range(KIND_ROUND)));
@@ -430,6 +439,7 @@ impl Machine {
         self.former_names = None;
         self.with_functions.clear();
         self.protected = Arc::default();
+        self.policies = Arc::default();
         self.imports = Arc::default();
         self.pieces = StagedPieces::default();
         self.purge = PurgePosition::at_start();

@@ -19,6 +19,7 @@ impl Machine {
             ("the schedule of the histories", self.schedule == stored.schedule),
             ("the former keyspaces", self.former_names == stored.former_names),
             ("the protected buckets", self.protected == stored.protected),
+            ("the policies of buckets", self.policies == stored.policies),
             ("the imports", self.imports == stored.imports && self.due.paused == stored.due.paused),
             ("the buckets with functions", self.with_functions == stored.with_functions),
             ("the staged pieces", self.pieces == stored.pieces),

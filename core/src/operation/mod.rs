@@ -10,7 +10,7 @@ mod changes;
 mod entry;
 mod history;
 pub mod keyspace;
-mod needs;
+pub(crate) mod needs;
 mod owner;
 mod read;
 pub(crate) mod replication;

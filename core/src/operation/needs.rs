@@ -36,7 +36,10 @@ impl Write {
             Write::Put { .. } => "put",
             Write::Delete { .. } => "delete",
             // The writes of leases change when keys expire.
-            Write::Expire { .. } | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => "expire",
+            Write::Expire { .. }
+            | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::RevokeWithin { .. } | Of::Renew { .. }) => {
+                "expire"
+            }
             Write::Batch { .. } | Write::Load { .. } | Write::Replicate { .. } => "batch",
             Write::Txn { .. }
             | Write::Transaction(_)
@@ -54,6 +57,9 @@ impl Write {
             Write::System(_) => "change_members",
             Write::SetFunctions { .. } => "set_functions",
             Write::Protect { .. } => "protect",
+            Write::SetLimits(_) => "set_limits",
+            Write::Evict { .. } => "delete",
+            Write::ChangeAccess(_) => "change_access",
             Write::SetBackup { .. } | Write::ChangeBackup(_) => "set_backup",
             Write::SetHistory { .. } => "set_history",
             Write::Compact { .. } | Write::Keyspace(Of::Compact { .. }) => "compact",
@@ -66,9 +72,11 @@ impl Write {
     pub fn permission(&self) -> Option<Permission> {
         use KeyspaceWrite as Of;
         match self {
-            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) => None,
+            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_) => None,
             Write::CreateBucket { .. }
             | Write::Protect { .. }
+            | Write::SetLimits(_)
+            | Write::Evict { .. }
             | Write::CreateWithHistory { .. }
             | Write::DropBucket { .. }
             | Write::RenameBucket { .. }
@@ -90,9 +98,13 @@ impl Write {
             | Write::Load { .. }
             | Write::Replicate { .. }
             | Write::SetFunctions { .. }
-            | Write::Keyspace(Of::Transaction { .. } | Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => {
-                Some(Permission::Write)
-            }
+            | Write::Keyspace(
+                Of::Transaction { .. }
+                | Of::Grant { .. }
+                | Of::Revoke { .. }
+                | Of::RevokeWithin { .. }
+                | Of::Renew { .. },
+            ) => Some(Permission::Write),
         }
     }
 
@@ -100,9 +112,13 @@ impl Write {
         use KeyspaceWrite as Of;
         let in_bucket_if = |adds: bool| if adds { SpaceNeeded::InBucket } else { SpaceNeeded::Little };
         match self {
-            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) => SpaceNeeded::Nothing,
+            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_) => {
+                SpaceNeeded::Nothing
+            }
             Write::Delete { .. }
             | Write::Protect { .. }
+            | Write::SetLimits(_)
+            | Write::Evict { .. }
             | Write::Expire { .. }
             | Write::DeleteRange { .. }
             | Write::DropBucket { .. }
@@ -111,7 +127,9 @@ impl Write {
             | Write::OpenSession
             | Write::SetHistory { .. }
             | Write::Compact { .. }
-            | Write::Keyspace(Of::Compact { .. } | Of::Revoke { .. } | Of::Renew { .. }) => SpaceNeeded::Little,
+            | Write::Keyspace(Of::Compact { .. } | Of::Revoke { .. } | Of::RevokeWithin { .. } | Of::Renew { .. }) => {
+                SpaceNeeded::Little
+            }
             Write::SetFunctions { functions, .. } if functions.is_empty() => SpaceNeeded::Little,
             Write::CreateBucket { .. }
             | Write::CreateWithHistory { .. }
@@ -161,7 +179,10 @@ impl Write {
             | Write::System(_)
             | Write::SetBackup { .. }
             | Write::ChangeBackup(_)
+            | Write::ChangeAccess(_)
             | Write::Protect { .. }
+            | Write::SetLimits(_)
+            | Write::Evict { .. }
             | Write::SetHistory { .. }
             | Write::Compact { .. }
             | Write::Replay { .. }
@@ -171,7 +192,7 @@ impl Write {
             | Write::Replicate { .. }
             | Write::SetFunctions { .. }
             | Write::Keyspace(Of::Create { .. } | Of::Compact { .. } | Of::Import { .. })
-            | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::Renew { .. }) => 0,
+            | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::RevokeWithin { .. } | Of::Renew { .. }) => 0,
         }
     }
 
@@ -239,6 +260,7 @@ impl ReadOp {
             | ReadOp::Functions { bucket }
             | ReadOp::Protected { bucket }
             | ReadOp::Imports { bucket }
+            | ReadOp::Policies { bucket }
             | ReadOp::Growing { bucket }
             | ReadOp::Elements { bucket, .. }
             | ReadOp::Keyspace { bucket, .. } => Some(bucket),
@@ -259,7 +281,7 @@ impl ReadOp {
         let least = match self {
             ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Histories { .. } => 0,
             ReadOp::ScanEnd { .. } | ReadOp::Members | ReadOp::ChangesEnd => 0,
-            ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } => 0,
+            ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => 0,
             ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
                 keys.len() * MISSING_KEY_BYTES
             }

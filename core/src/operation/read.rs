@@ -171,6 +171,11 @@ pub enum ReadOp {
         /// The only bucket whose progress is returned.
         bucket: BucketName,
     },
+    /// Lists the policies of a group's buckets. Returns [`Reply::Entries`], with their names as keys.
+    Policies {
+        /// Any bucket of the group.
+        bucket: BucketName,
+    },
     /// Lists the protected buckets of a group. Returns [`Reply::Buckets`], without counts.
     Protected {
         /// Any bucket of the group. It need not exist.

@@ -10,9 +10,11 @@ use super::{Moment, Transaction};
 use crate::collection::Edits;
 use crate::collection::parts::Parts;
 use crate::machine::LoggedRound;
+use crate::machine::settings::LimitsChange;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::replication::{ReplicationStep, Token};
 use crate::placement::{SYSTEM_GROUP, group_of};
+use crate::system::access::AccessChange;
 use crate::system::{BackupChange, BackupSetting, SystemWrite};
 use crate::types::{GroupId, Version};
 
@@ -270,12 +272,24 @@ pub enum Write {
     },
     /// Changes the rest of the backup's state. It is a write to the system group, and returns [`Reply::Members`].
     ChangeBackup(Box<BackupChange>),
+    /// Changes users and roles. It is a write to the system group, and returns [`Reply::Put`] with the number of
+    /// changes of the members.
+    ChangeAccess(Box<AccessChange>),
+    /// Changes the limits of the bucket. Returns [`Reply::Created`].
+    SetLimits(LimitsChange),
+    /// Deletes the keys that expire soonest. Only a leader proposes it.
+    Evict {
+        /// It has no effect after another eviction, or after a change of the limits.
+        step: u64,
+        /// How much room to make.
+        bytes: u64,
+    },
 }
 
 impl Write {
     /// Returns whether it concerns the cluster, and no bucket.
     pub fn is_of_system_group(&self) -> bool {
-        matches!(self, Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_))
+        matches!(self, Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_))
     }
 }
 

@@ -34,6 +34,9 @@ impl Display for Command {
             Write::Protect { is_protected: false } => write!(f, "lift the protection of bucket {bucket}"),
             Write::Replicate { .. } => write!(f, "a step of the import into {bucket}"),
             Write::ChangeBackup(change) => write!(f, "{change}"),
+            Write::ChangeAccess(change) => write!(f, "{change}"),
+            Write::SetLimits(change) => write!(f, "change bucket {bucket}:{change}"),
+            Write::Evict { bytes, .. } => write!(f, "evict {bytes} bytes from {bucket}"),
             Write::SetBackup { setting } if setting.place.is_empty() => write!(f, "end the continuous backup"),
             Write::SetBackup { setting } => {
                 let (place, keys) = (setting.place.escape_debug(), setting.recipients.join(" "));

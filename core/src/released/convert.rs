@@ -81,7 +81,7 @@ macro_rules! mirror {
     };
     (
         enum $name:ident {
-            $($variant:ident $({ $($field:ident $(.$call:ident())?),* $(; $own:ident)? })? $(($($part:ident $(.$part_call:ident())?),*))?),* $(,)?
+            $($variant:ident $({ $($field:ident $(.$call:ident())?),* $(; $($own:ident),+)? })? $(($($part:ident $(.$part_call:ident())?),*))?),* $(,)?
         }
         $(adopt $adopt:expr;)?
         $(release { $($release:tt)* })?
@@ -96,7 +96,7 @@ macro_rules! mirror {
                 match released {
                     $($name::$variant $({ $($field),* })? $(($($part),*))? => {
                         Self::$variant
-                            $({ $($field: $field $(.$call())?),* $(, $own: Default::default())? })?
+                            $({ $($field: $field $(.$call())?),* $($(, $own: Default::default())+)? })?
                             $(($($part $(.$part_call())?),*))?
                     })*
                 }
@@ -106,7 +106,7 @@ macro_rules! mirror {
         impl From<$crate::internal::$name> for $name {
             fn from(typed: $crate::internal::$name) -> Self {
                 match typed {
-                    $($crate::internal::$name::$variant $({ $($field),* $(, $own: _)? })? $(($($part),*))? => {
+                    $($crate::internal::$name::$variant $({ $($field),* $($(, $own: _)+)? })? $(($($part),*))? => {
                         Self::$variant $({ $($field: $field $(.$call())?),* })? $(($($part $(.$part_call())?),*))?
                     })*
                     $($($release)*)?

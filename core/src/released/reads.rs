@@ -72,6 +72,8 @@ pub enum ExtendedRead {
     Growing,
     #[doc(hidden)]
     Imports,
+    #[doc(hidden)]
+    Policies,
 }
 
 codec! {
@@ -88,6 +90,7 @@ codec! {
         9: Protected,
         10: Growing,
         11: Imports,
+        12: Policies,
     }
 }
 
@@ -122,6 +125,7 @@ mirror! {
         | typed::ReadOp::Functions { .. }
         | typed::ReadOp::Protected { .. }
         | typed::ReadOp::Imports { .. }
+        | typed::ReadOp::Policies { .. }
         | typed::ReadOp::Growing { .. }
         | typed::ReadOp::Elements { .. }
         | typed::ReadOp::Keyspace { .. }) => {
@@ -174,6 +178,7 @@ impl ExtendedRead {
             ExtendedRead::Functions => typed::ReadOp::Functions { bucket },
             ExtendedRead::Protected => typed::ReadOp::Protected { bucket },
             ExtendedRead::Imports => typed::ReadOp::Imports { bucket },
+            ExtendedRead::Policies => typed::ReadOp::Policies { bucket },
             ExtendedRead::Growing => typed::ReadOp::Growing { bucket },
             ExtendedRead::Changes { read } => typed::ReadOp::StoredChanges(Box::new(ChangesRead { bucket, ..read })),
             ExtendedRead::Keyspace(read) => typed::ReadOp::of_keyspace(bucket, read),
@@ -194,6 +199,7 @@ impl ExtendedRead {
             typed::ReadOp::Functions { .. } => ExtendedRead::Functions,
             typed::ReadOp::Protected { .. } => ExtendedRead::Protected,
             typed::ReadOp::Imports { .. } => ExtendedRead::Imports,
+            typed::ReadOp::Policies { .. } => ExtendedRead::Policies,
             typed::ReadOp::Growing { .. } => ExtendedRead::Growing,
             typed::ReadOp::StoredChanges(read) => ExtendedRead::Changes { read: *read },
             typed::ReadOp::Keyspace { read, .. } => ExtendedRead::Keyspace(*read),

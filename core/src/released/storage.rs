@@ -130,11 +130,11 @@ mirror! {
 }
 mirror! {
     enum StorageDone {
-        Applied { group, index, replies.convert(), watched.convert(), purge, bounds, clock, members; long_work },
+        Applied { group, index, replies.convert(), watched.convert(), purge, bounds, clock, members; long_work, evictions },
         Read { results.convert(), views },
         Persisted { applied },
         Persisting,
-        Purged { group, more, bounds },
+        Purged { group, more, bounds; evictions },
         SnapshotOpened { group, ticket, meta },
         SnapshotChunk { ticket, data, last },
         SnapshotClosed,

@@ -117,6 +117,9 @@ mirror! {
         | typed::Write::Load { .. }
         | typed::Write::SetFunctions { .. }
         | typed::Write::Protect { .. }
+        | typed::Write::SetLimits(_)
+        | typed::Write::Evict { .. }
+        | typed::Write::ChangeAccess(_)
         | typed::Write::Replicate { .. }
         | typed::Write::SetBackup { .. } | typed::Write::ChangeBackup(_)) => {
             let (key, value) = (Key::unchecked(Bytes::new()), write.to_tagged());

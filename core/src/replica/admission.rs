@@ -12,7 +12,10 @@ use crate::operation::typed::{Command, Write};
 use crate::replica::proposals::{Accepted, Waiter, can_be_split};
 use crate::replica::{Replica, Turn};
 use crate::scheduler::cost::Cost;
-use crate::wire::format::FORMAT_WITH_BOUNDS;
+use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS};
+
+/// A leader proposes an eviction again if it has not taken effect in this time.
+const EVICTION_RETRY_MS: u64 = 500;
 
 /// How often a replica refused something since the start.
 #[derive(Clone, Copy, Debug, Default)]
@@ -92,10 +95,37 @@ impl Replica {
         }
     }
 
-    /// Takes the current bounds of the buckets, if they have changed.
-    pub(crate) fn bounds_changed(&mut self, bounds: Option<Arc<BucketBounds>>) {
+    /// Takes the current bounds of the buckets, if they have changed, and the evictions that are due.
+    pub(crate) fn bounds_changed(&mut self, bounds: Option<Arc<BucketBounds>>, evictions: Vec<Command>) {
         if let Some(bounds) = bounds {
             self.bounds = bounds;
+        }
+        let step = |command: &Command| if let Write::Evict { step, .. } = command.write { Some(step) } else { None };
+        let with_time = |new: Command| {
+            let same = self.evictions.iter().find(|(known, _)| known.bucket == new.bucket && step(known) == step(&new));
+            let due_ms = same.map_or(0, |(_, due_ms)| *due_ms);
+            (new, due_ms)
+        };
+        self.evictions = evictions.into_iter().map(with_time).collect();
+    }
+
+    /// Proposes the evictions that are due. One that is proposed twice takes effect once.
+    pub(super) fn propose_evictions(&mut self, turn: &mut Turn) {
+        while let Some(at) = self.evictions.iter().position(|(_, due_ms)| *due_ms <= turn.now.mono_ms)
+            && self.takes_writes()
+            && turn.cluster_format >= FORMAT_WITH_FORKS
+        {
+            self.evictions[at].1 = turn.now.mono_ms + EVICTION_RETRY_MS;
+            let command = self.evictions[at].0.clone();
+            let write = Accepted {
+                cost: Cost::of(&command),
+                command,
+                receipts: Cow::Borrowed(NO_RECEIPTS),
+                waiter: Waiter::Nobody,
+            };
+            if self.admit(&write, turn).is_ok() {
+                self.write_admitted(write, None, turn);
+            }
         }
     }
 }

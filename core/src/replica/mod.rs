@@ -55,6 +55,7 @@ mod turn;
 use crate::config::Timing;
 use crate::machine::BucketBounds;
 use crate::operation::GroupStatus;
+use crate::operation::typed::Command;
 use crate::raft::RaftNode;
 use crate::replica::admission::RefusedCounts;
 use crate::replica::apply::StoreProgress;
@@ -100,6 +101,8 @@ pub(crate) struct Replica {
     membership: Membership,
     /// The buckets with a maximum size.
     bounds: Arc<BucketBounds>,
+    /// The evictions that are due, each with the time of its next proposal.
+    evictions: Vec<(Command, u64)>,
     pub(crate) refused: RefusedCounts,
     proposals: Proposals,
     pub(crate) window: Window,
@@ -136,6 +139,7 @@ impl Replica {
         self.notice_role(turn);
         self.settle_clock(turn);
         self.survey_wall_clocks(turn);
+        self.propose_evictions(turn);
         self.propose(turn);
         self.confirm_configuration(turn);
         self.stamp_when_due(turn);
@@ -203,6 +207,7 @@ impl Replica {
             lag: _,
             membership: _,
             bounds: _,
+            evictions: _,
             refused: _,
             clock: _,
             stamps: _,

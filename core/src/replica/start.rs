@@ -78,6 +78,7 @@ impl Replica {
             lag: Default::default(),
             membership,
             bounds: Default::default(),
+            evictions: Vec::new(),
             refused: Default::default(),
             proposals,
             window: Default::default(),

@@ -28,7 +28,7 @@ impl Cost {
 
     /// Measures a command. The match has no default arm, so that no new write counts as cheap by accident.
     pub fn of(command: &Command) -> Cost {
-        use KeyspaceWrite::{Compact, Create, Grant, Import, Renew, Revoke, Transaction};
+        use KeyspaceWrite::{Compact, Create, Grant, Import, Renew, Revoke, RevokeWithin, Transaction};
         let cost = Cost { bytes: command.encoded_len(), items: 0, depends_on_data: false };
         match &command.write {
             Write::Replicate { step: ReplicationStep::Load { .. }, .. } => Cost { depends_on_data: true, ..cost },
@@ -42,9 +42,10 @@ impl Cost {
                 let Extent { items, removes_range, .. } = Extent::of(&command.write);
                 Cost { items, depends_on_data: removes_range, ..cost }
             }
-            Write::DeleteRange { .. } | Write::Load { .. } | Write::Keyspace(Revoke { .. }) => {
-                Cost { depends_on_data: true, ..cost }
-            }
+            Write::DeleteRange { .. }
+            | Write::Load { .. }
+            | Write::Evict { .. }
+            | Write::Keyspace(Revoke { .. } | RevokeWithin { .. }) => Cost { depends_on_data: true, ..cost },
             Write::Put { .. } | Write::Delete { .. } | Write::Expire { .. } | Write::Replay { .. } => cost,
             Write::Keyspace(Create { .. } | Import { .. } | Grant { .. } | Renew { .. }) => cost,
             // Later entries and purges remove the data, in bounded steps.
@@ -52,8 +53,8 @@ impl Cost {
             Write::Compact { .. } | Write::Keyspace(Compact { .. }) => cost,
             // These change a few records.
             Write::CreateBucket { .. } | Write::CreateWithHistory { .. } | Write::SkipVersions { .. } => cost,
-            Write::OpenSession | Write::SetFunctions { .. } | Write::Protect { .. } => cost,
-            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) => cost,
+            Write::OpenSession | Write::SetFunctions { .. } | Write::Protect { .. } | Write::SetLimits(_) => cost,
+            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_) => cost,
         }
     }
 

@@ -13,7 +13,18 @@ impl Shard {
     /// for.
     pub(super) fn storage_done(&mut self, now: Tick, done: StorageDone, out: &mut Vec<Output>) {
         match done {
-            StorageDone::Applied { group, index, replies, watched, purge, bounds, clock, members, long_work } => {
+            StorageDone::Applied {
+                group,
+                index,
+                replies,
+                watched,
+                purge,
+                bounds,
+                evictions,
+                clock,
+                members,
+                long_work,
+            } => {
                 self.members_applied(members);
                 let watched =
                     watched.into_iter().map(|(ticket, reply)| (Waiter::Local(RequestId(ticket.0)), Ok(reply)));
@@ -23,7 +34,7 @@ impl Shard {
                     if purge {
                         replica.purge.request();
                     }
-                    replica.bounds_changed(bounds);
+                    replica.bounds_changed(bounds, evictions);
                 });
             }
             StorageDone::Read { results, views } => {
@@ -46,10 +57,10 @@ impl Shard {
             }
             StorageDone::Persisted { applied } => self.retention.persisted(applied.into_iter().collect()),
             StorageDone::Persisting => self.retention.still_persisting(now.mono_ms),
-            StorageDone::Purged { group, more, bounds } => {
+            StorageDone::Purged { group, more, bounds, evictions } => {
                 self.with_replica(now, group, out, |replica, _| {
                     replica.purge.finished(more);
-                    replica.bounds_changed(bounds);
+                    replica.bounds_changed(bounds, evictions);
                 });
             }
             StorageDone::SnapshotOpened { group, ticket, meta } => {

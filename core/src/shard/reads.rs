@@ -249,7 +249,7 @@ fn view_lost(peer: NodeId, op: &ReadOp) -> Result<Reply, Error> {
 fn format_of(read: &ReadOp) -> u16 {
     match read {
         ReadOp::Functions { .. } | ReadOp::Protected { .. } | ReadOp::Growing { .. } => FORMAT_WITH_BOUNDS,
-        ReadOp::Imports { .. } => FORMAT_WITH_FORKS,
+        ReadOp::Imports { .. } | ReadOp::Policies { .. } => FORMAT_WITH_FORKS,
         ReadOp::Elements { .. } => FORMAT_WITH_COLLECTIONS,
         ReadOp::Keyspace { .. } => FORMAT_WITH_KEYSPACES,
         ReadOp::GetAt { .. }
@@ -283,7 +283,7 @@ fn for_older_leader(read: ReadOp) -> ControlFlow<Result<Reply, Error>, ReadOp> {
         ReadOp::Export { bucket } => scan(bucket, KeyRange::default()),
         ReadOp::Elements { bucket, range, .. } => scan(bucket, range),
         ReadOp::Functions { .. } => ControlFlow::Break(Ok(Reply::Entry(None))),
-        ReadOp::Imports { .. } => ControlFlow::Break(Ok(Reply::Entries(Vec::new()))),
+        ReadOp::Imports { .. } | ReadOp::Policies { .. } => ControlFlow::Break(Ok(Reply::Entries(Vec::new()))),
         ReadOp::Protected { .. } | ReadOp::Growing { .. } => ControlFlow::Break(Ok(Reply::Buckets(Vec::new()))),
         ReadOp::Histories { buckets, .. } => ControlFlow::Break(Ok(Reply::Histories(vec![None; buckets.len()]))),
         ReadOp::Keyspace { .. } => {

@@ -168,6 +168,7 @@ impl<S: Store> Replay<S> {
         let Bucket { created_ms, default_ttl_ms, max_bytes, .. } = machine.buckets()[name];
         let version = machine.version_of(name).max(seen);
         let is_protected = machine.is_protected(name);
+        let limits = machine.policy(name).map(|policy| policy.with_limits(default_ttl_ms, max_bytes));
         // The times to live are those at the last entry, whose clock may have been ahead.
         let read_ms = self.position().time_ms.min(time_ms);
         let bucket = ArchivedBucket { name: name.clone(), created_ms, version, default_ttl_ms, max_bytes };
@@ -187,6 +188,7 @@ impl<S: Store> Replay<S> {
             end.push(archive.functions(&functions.value));
         }
         end.extend(is_protected.then(|| archive.protection()));
+        end.extend(limits.map(|limits| archive.limits(limits)));
         end.push(archive.end_bucket());
         Ok(end.into_iter().try_for_each(write))
     }

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{AppliedClock, Committed, DivergentData, Origin, SnapshotMeta};
 use crate::error::Error;
 use crate::machine::{BucketBounds, Digest};
+use crate::operation::typed::Command;
 use crate::operation::typed::{ReadOp, Reply};
 use crate::store::StoreError;
 use crate::system::Members;
@@ -132,6 +133,8 @@ pub enum StorageDone {
         purge: bool,
         /// The buckets with a bound, if one of them has changed.
         bounds: Option<Arc<BucketBounds>>,
+        /// The evictions that are due.
+        evictions: Vec<Command>,
         /// The group's clock.
         clock: AppliedClock,
         /// The members of the cluster, if these entries changed them.
@@ -161,6 +164,8 @@ pub enum StorageDone {
         more: bool,
         /// The buckets with a bound, if one of them has changed.
         bounds: Option<Arc<BucketBounds>>,
+        /// The evictions that are due.
+        evictions: Vec<Command>,
     },
     /// The result of `SnapshotOpen`.
     SnapshotOpened {

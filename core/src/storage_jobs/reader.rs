@@ -221,7 +221,7 @@ fn is_small(read: &ReadOp) -> bool {
     match read {
         ReadOp::Keyspace { read, .. } => read.is_small(),
         ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Members => true,
-        ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } => true,
+        ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => true,
         ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
         _ => false,
     }
@@ -249,6 +249,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         ReadOp::Functions { bucket } => Failure::split(catalog.functions(store, bucket).map(Reply::Entry))?,
         ReadOp::Protected { .. } => Ok(catalog.protected_buckets()),
         ReadOp::Imports { bucket } => Ok(catalog.list_imports(bucket, clock_ms)),
+        ReadOp::Policies { .. } => Ok(catalog.list_policies()),
         ReadOp::Growing { .. } => Ok(catalog.growing_buckets()),
         ReadOp::Members => catalog.read_members(),
         ReadOp::GetAt { bucket, keys, at, .. } => {

@@ -18,6 +18,7 @@ use bytes::{BufMut, Bytes};
 
 use crate::codec::{Cursor, DecodeError};
 use crate::limits::KEY_BYTES_MAX;
+use crate::machine::SET_BY_CLIENT;
 use crate::machine::keys::{
     Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
     KIND_HISTORY, KIND_IMPORT, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_PROTECTED, KIND_REPLACED, KIND_ROUND,
@@ -25,6 +26,7 @@ use crate::machine::keys::{
 };
 use crate::machine::pieces::check_piece_record;
 use crate::machine::rounds::links::check_round_record;
+use crate::machine::settings::check_policy_record;
 use crate::machine::{
     Bucket, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record, check_functions_record,
     check_heap_record, check_import_record, check_lease_record, check_protection_record, check_replaced_record, keys,
@@ -231,6 +233,7 @@ impl Staging {
                 KIND_FUNCTIONS => _ = check_functions_record(&key[1..], value.clone())?,
                 KIND_PROTECTED => _ = check_protection_record(&key[1..], &value)?,
                 KIND_IMPORT => _ = check_import_record(&key[1..], &value)?,
+                keys::KIND_POLICY => _ = check_policy_record(&key[1..], &value)?,
                 KIND_ROUND => check_round_record(&key[1..], value.clone())?,
                 KIND_PIECE => _ = check_piece_record(&key[1..], &value)?,
                 KIND_DATA => self.check_value(&key, value.clone(), &records)?,
@@ -239,6 +242,7 @@ impl Staging {
                         return Err(DecodeError("its cluster has a later format"));
                     }
                 }
+                KIND_MEMBERS if group == SYSTEM_GROUP => Members::default().load_record(&key[1..], &value)?,
                 KIND_EXPIRY => self.check_expiry(&key, &value, &records)?,
                 KIND_SESSION => match SessionRecord::check(&key[1..], value.clone())? {
                     // Any other number is possible: that of an owner's session is a hash.
@@ -262,7 +266,7 @@ impl Staging {
     fn check_bucket(&self, key: &[u8], value: Bytes) -> Result<(BucketName, Bucket), DecodeError> {
         let (name, bucket) = Bucket::decode_named(&key[1..], value)?;
         let (created, data) = (bucket.created_version, bucket.data_version());
-        if created.max(data) > self.meta.version || data == Version::default() {
+        if created.max(data) > self.meta.version || (data == Version::default() && name != BucketName::DEFAULT) {
             return Err(DecodeError("a bucket's version is not possible"));
         }
         Ok((name, bucket))
@@ -295,7 +299,7 @@ impl Staging {
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Err(DecodeError("a key of the expiry index has a bad length"));
         }
-        if !value.is_empty() {
+        if !value.is_empty() && value != SET_BY_CLIENT {
             return Err(DecodeError("an entry of the expiry index with a value"));
         }
         Ok(())

@@ -47,7 +47,7 @@ impl Members {
     }
 
     pub(crate) fn revoke_identity(&mut self, name: &str) -> Result<(), Error> {
-        let identity = self.identities.get(name).cloned();
+        let identity = self.identities.user(name).map(|user| super::access::remembered(user));
         self.changes += u64::from(self.identities.revoke(name)?);
         if let Some(identity) = identity
             && self.format >= FORMAT_WITH_BOUNDS

@@ -1,8 +1,8 @@
 //! The byte format of a cluster's members.
 //!
 //! ```text
-//! format u8 = 7 | changes u64 | next id u64 | count u16 | count x member | count u16 | count x incarnation u64
-//! | the cluster's format u16 | identities, as `system::identities` says
+//! format u8 = 8 | changes u64 | next id u64 | count u16 | count x member | count u16 | count x incarnation u64
+//! | the cluster's format u16 | users and roles, as `system::access::directory` says
 //! | revoked names, as `system::revoked` says | the setting and the state of backups, as `codec` says
 //! member: id u64 | flags u8 | name length u8 | name | address length u16 | address | [incarnation u64]
 //!         | [count u16 | count x group u32]
@@ -12,7 +12,7 @@
 //! end are of the members that were removed last, oldest first. The flags of members without a vote
 //! are set only when the cluster's format has them.
 //!
-//! There are five older formats:
+//! There are seven older formats:
 //! - Format 1 has no incarnations of removed members. It is only read.
 //! - Format 2 has no format of the cluster. It is written until that is raised for the first time,
 //!   since older versions read no other.
@@ -20,6 +20,7 @@
 //! - Format 4 has no revoked names. It is written until there is one.
 //! - Format 5 has no setting of backups. It is written while there is none.
 //! - Format 6 has no state of backups. It is written while that has its defaults.
+//! - Format 7 has identities in place of users and roles. It is written until these are changed in format 18.
 
 use std::collections::BTreeSet;
 
@@ -27,11 +28,13 @@ use bytes::{BufMut, Bytes};
 
 use crate::codec::{Codec, Cursor, DecodeError, known_flags};
 use crate::limits::{GROUPS_MAX, MEMBERS_MAX, REMOVED_MEMBERS_MAX};
+use crate::system::access::Record;
 use crate::system::revoked::RevokedNames;
 use crate::system::{Identities, Member, Members, Vote};
 use crate::types::{GroupId, Incarnation, NodeId};
 
-const FORMAT: u8 = 7;
+const FORMAT: u8 = 8;
+const FORMAT_WITHOUT_ROLES: u8 = 7;
 const FORMAT_WITHOUT_BACKUP_STATE: u8 = 6;
 const FORMAT_WITHOUT_BACKUP: u8 = 5;
 const FORMAT_WITHOUT_REVOKED: u8 = 4;
@@ -49,8 +52,9 @@ impl Members {
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::new();
         let format = match self.format {
+            _ if self.identities.has_records() => FORMAT,
             0 => FORMAT_NEVER_RAISED,
-            _ if self.backup_state != Default::default() => FORMAT,
+            _ if self.backup_state != Default::default() => FORMAT_WITHOUT_ROLES,
             _ if self.backup.is_some() => FORMAT_WITHOUT_BACKUP_STATE,
             _ if self.identities.is_empty() => FORMAT_WITHOUT_IDENTITIES,
             _ if self.revoked.is_empty() => FORMAT_WITHOUT_REVOKED,
@@ -65,7 +69,7 @@ impl Members {
         }
         out.put_u16_le(self.removed.len() as u16);
         self.removed.iter().for_each(|incarnation| out.put_u64_le(incarnation.0));
-        if self.format > 0 {
+        if format >= FORMAT_WITHOUT_IDENTITIES {
             out.put_u16_le(self.format);
         }
         if !self.identities.is_empty() || format >= FORMAT_WITHOUT_BACKUP_STATE {
@@ -77,10 +81,27 @@ impl Members {
         if format >= FORMAT_WITHOUT_BACKUP_STATE {
             self.backup.put(&mut out);
         }
-        if format == FORMAT {
+        if format >= FORMAT_WITHOUT_ROLES {
             self.backup_state.put(&mut out);
         }
         out.into()
+    }
+
+    /// Like [`Self::encode`], without the records that have their own keys in the store.
+    pub(crate) fn encode_for_store(&self) -> Bytes {
+        let mut stored = self.clone();
+        stored.identities = self.identities.without_records();
+        stored.encode()
+    }
+
+    /// Adds such a record. `name` is the part of its key behind the kind.
+    pub(crate) fn load_record(&mut self, name: &[u8], value: &[u8]) -> Result<(), DecodeError> {
+        let record = Record::from_bytes(Bytes::copy_from_slice(value))?;
+        if record.name().to_bytes() != name || record.validate().is_err() {
+            return Err(DecodeError("a bad record of a user or a role"));
+        }
+        self.identities.insert(record);
+        Ok(())
     }
 
     /// Reads and checks what [`Self::encode`] wrote.
@@ -122,7 +143,8 @@ impl Members {
             members.format = input.u16()?;
         }
         if format >= FORMAT_WITHOUT_REVOKED {
-            members.identities = Identities::take(input)?;
+            members.identities =
+                if format == FORMAT { Identities::take_records(input) } else { Identities::take(input) }?;
         }
         if format >= FORMAT_WITHOUT_BACKUP {
             members.revoked = RevokedNames::take(input)?;
@@ -130,7 +152,7 @@ impl Members {
         if format >= FORMAT_WITHOUT_BACKUP_STATE {
             members.backup = Codec::take(input, 0)?;
         }
-        if format == FORMAT {
+        if format >= FORMAT_WITHOUT_ROLES {
             members.backup_state = Codec::take(input, 0)?;
         }
         Ok(members)

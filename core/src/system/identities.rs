@@ -1,5 +1,4 @@
-//! The identities that may use a cluster, and their permissions. The system group stores them, and
-//! the nodes that receive calls check them.
+//! The released form of users and their permissions. [`super::access`] has the whole model.
 //!
 //! ```text
 //! count u16 | count x identity
@@ -8,7 +7,6 @@
 //! ```
 //! Fields in brackets are present when their flag is set.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
@@ -16,7 +14,7 @@ use bytes::BufMut;
 
 use crate::codec::{Cursor, DecodeError, known_flags};
 use crate::error::Error;
-use crate::limits::{BUCKET_NAME_BYTES_MAX, GRANTS_MAX, IDENTITIES_BYTES_MAX, IDENTITY_NAME_BYTES_MAX};
+use crate::limits::{BUCKET_NAME_BYTES_MAX, GRANTS_MAX, IDENTITY_NAME_BYTES_MAX};
 use crate::system::encoding::text;
 
 const HAS_TOKEN: u8 = 1;
@@ -217,102 +215,13 @@ impl Identity {
     }
 }
 
-/// All identities of a cluster.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Identities(BTreeMap<String, Identity>);
-
-impl Identities {
-    /// Whether there are none.
-    pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns all identities in the order of their names.
-    pub fn iter(&self) -> impl Iterator<Item = &Identity> {
-        self.0.values()
-    }
-
-    /// Returns the identity with this name.
-    pub fn get(&self, name: &str) -> Option<&Identity> {
-        self.0.get(name)
-    }
-
-    /// Returns the identity with this token.
-    pub fn with_token(&self, token: &TokenHash) -> Option<&Identity> {
-        self.iter().find(|identity| identity.token.as_ref() == Some(token))
-    }
-
-    /// Adds an identity. With `only_first`, does so only if there is none yet. Returns whether
-    /// anything has changed.
-    pub(crate) fn create(&mut self, identity: &Identity, only_first: bool) -> Result<bool, Error> {
-        if only_first && !self.is_empty() {
-            return Ok(false);
-        }
-        if let Some(existing) = self.get(&identity.name) {
-            // The request was repeated.
-            return if existing == identity {
-                Ok(false)
-            } else {
-                Err(Error::Refused(format!(
-                    "{} exists already: revoke it first, or choose another name",
-                    identity.name
-                )))
-            };
-        }
-        if self.is_empty() && !identity.is_permanent_administrator() {
-            return Err(Error::Refused(
-                "the first one must be an administrator with a token that does not expire, since from then on nobody \
-                 else can create others"
-                    .to_owned(),
-            ));
-        }
-        if self.encoded_len() + identity.encoded_len() > IDENTITIES_BYTES_MAX {
-            return Err(Error::QuotaExceeded(format!(
-                "all identities together can have {IDENTITIES_BYTES_MAX} bytes: revoke those that are not needed"
-            )));
-        }
-        self.0.insert(identity.name.clone(), identity.clone());
-        Ok(true)
-    }
-
-    /// Removes an identity. Returns whether anything has changed.
-    pub(crate) fn revoke(&mut self, name: &str) -> Result<bool, Error> {
-        let Some(identity) = self.get(name) else { return Ok(false) };
-        let is_last = !self.iter().any(|other| other.is_permanent_administrator() && other.name != name);
-        if identity.is_permanent_administrator() && is_last {
-            return Err(Error::Refused(format!(
-                "{name} is the last administrator with a token that does not expire: create another one first"
-            )));
-        }
-        Ok(self.0.remove(name).is_some())
-    }
-
-    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u16_le(self.0.len() as u16);
-        self.iter().for_each(|identity| identity.encode(out));
-    }
-
-    fn encoded_len(&self) -> usize {
-        2 + self.iter().map(Identity::encoded_len).sum::<usize>()
-    }
-
-    pub(crate) fn take(input: &mut Cursor) -> Result<Identities, DecodeError> {
-        let count = input.u16()?;
-        let identities = (0..count).map(|_| Identity::take(input).map(|identity| (identity.name.clone(), identity)));
-        let identities: BTreeMap<_, _> = identities.collect::<Result<_, _>>()?;
-        if identities.len() != usize::from(count) {
-            return Err(DecodeError("an identity that is there twice"));
-        }
-        Ok(Identities(identities))
-    }
-}
-
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
     use bytes::Bytes;
 
     use super::*;
+    use crate::system::Identities;
 
     fn identity(name: &str, is_admin: bool, grants: &[(&str, Permission)]) -> Identity {
         let grant = |&(buckets, permission): &(&str, Permission)| Grant { buckets: buckets.to_owned(), permission };

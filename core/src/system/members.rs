@@ -131,7 +131,7 @@ impl Members {
 
     /// Whether an identity has this name, or had it until it was revoked in format 17 or later.
     pub fn has_or_had_identity(&self, name: &str) -> bool {
-        self.identities.get(name).is_some() || self.revoked.contains(name)
+        !self.identities.is_empty() && (self.identities.get(name).is_some() || self.revoked.contains(name))
     }
 
     /// Returns all members in the order of their ids.

@@ -6,6 +6,7 @@
 //! ([`reconcile`]). A leaving member remains one until every group has removed it. Only then is it
 //! forgotten, and its id is never used again.
 
+pub(crate) mod access;
 mod backup_setting;
 mod backup_state;
 mod changes;
@@ -20,11 +21,12 @@ mod revoked;
 pub(crate) mod votes;
 mod write;
 
+pub use access::directory::Identities;
 #[doc(hidden)]
 pub use backup_setting::BackupSetting;
 #[doc(hidden)]
 pub use backup_state::{BackupChange, BackupState};
-pub use identities::{Grant, Identities, Identity, Permission, TokenHash};
+pub use identities::{Grant, Identity, Permission, TokenHash};
 pub use members::{Founder, Member, Members, Vote, check_address, check_name};
 
 use crate::types::{GroupId, Incarnation, NodeId};

@@ -132,6 +132,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         | ReadOp::Functions { .. }
         | ReadOp::Protected { .. }
         | ReadOp::Imports { .. }
+        | ReadOp::Policies { .. }
         | ReadOp::Growing { .. }
         | ReadOp::Elements { .. }
         | ReadOp::Keyspace { .. } => {

@@ -30,8 +30,12 @@ pub(crate) fn operations(words: &Words) -> Task {
         _ => panic!("no operation: {step}"),
     };
     let mut task = task(words);
-    task.program =
-        words.plain[3..].iter().map(AsRef::as_ref).try_fold(ProgramBuilder::default(), add).unwrap().finish();
+    task.program = words.plain[3..]
+        .iter()
+        .map(AsRef::as_ref)
+        .try_fold(ProgramBuilder::default(), add)
+        .expect("it is small")
+        .finish();
     task.has_operations = true;
     task
 }

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use drey_core::system::{Identities, Members};
 
+use super::last_uses::LastUses;
+
 /// Whether clients may call without authenticating.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum AnonymousClients {
@@ -39,6 +41,7 @@ pub struct AccessRules {
     /// with it yet.
     pub is_certain: bool,
     pub(crate) has_caught_up: bool,
+    pub(crate) last_uses: Arc<LastUses>,
     pub(crate) members: Arc<Members>,
 }
 
@@ -71,6 +74,14 @@ impl AccessRules {
 
     /// Returns whether all clients may use all buckets, so that no call needs a check.
     pub fn is_open(&self) -> bool {
-        self.allows_anonymous && !self.requires_certificates && self.identities().is_empty()
+        self.allows_anonymous
+            && !self.requires_certificates
+            && self.identities().is_empty()
+            && !self.identities().has_records()
+    }
+
+    #[doc(hidden)]
+    pub fn last_uses(&self) -> &LastUses {
+        &self.last_uses
     }
 }

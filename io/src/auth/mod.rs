@@ -3,4 +3,5 @@
 
 pub(crate) mod access;
 pub(crate) mod from_config;
+pub(crate) mod last_uses;
 pub(crate) mod trust;

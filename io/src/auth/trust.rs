@@ -1,6 +1,7 @@
 //! Decides whether a connection is from a member, an operator or a client, and what each must
 //! prove.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -10,10 +11,12 @@ use drey_tls::{Certificates, Credentials, Holder, Keyring, TlsError};
 use futures_rustls::rustls::{CommonState, ServerConfig};
 
 use super::access::{AccessRules, AnonymousClients};
+use super::last_uses::LastUses;
 use crate::net::stream::Proof;
 
 /// How long before its expiry the node's certificate is mentioned in the log, once a day.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
+const ENDING_CLIENTS_MAX: usize = 1_024;
 const MENTION_EVERY: Duration = Duration::from_secs(24 * 3600);
 
 /// The rules of a node for its connections.
@@ -24,6 +27,9 @@ pub(crate) struct Trust {
     rules: TrustRules,
     /// What was logged last, to avoid repetitions.
     logged: Mutex<LoggedWarnings>,
+    pub last_uses: Arc<LastUses>,
+    /// For each client whose latest chain ends soon, the certificate that ends first.
+    ending_clients: Mutex<BTreeMap<String, Holder>>,
 }
 
 /// The settings that decide whom a node trusts without proof.
@@ -59,12 +65,36 @@ impl Trust {
         self.certificates.as_ref()?.expires_at()
     }
 
+    /// Returns the certificates of the CAs, and those of clients that end soon.
+    pub(crate) fn other_certificates(&self) -> [Vec<Holder>; 2] {
+        let mut clients = self.ending_clients.lock().unwrap_or_else(PoisonError::into_inner);
+        clients.retain(|_, holder| holder.expires_at > SystemTime::now());
+        [self.certificates.as_ref().map(|it| it.authorities()).unwrap_or_default(), clients.values().cloned().collect()]
+    }
+
+    fn note_client(&self, name: &str, connection: &CommonState) {
+        let chain = connection.peer_certificates().unwrap_or_default().iter().flat_map(Holder::of);
+        let ending = chain.min_by_key(|it| it.expires_at).filter(|it| it.expires_at < SystemTime::now() + EXPIRES_SOON);
+        let mut clients = self.ending_clients.lock().unwrap_or_else(PoisonError::into_inner);
+        clients.remove(name);
+        if clients.len() < ENDING_CLIENTS_MAX {
+            clients.extend(ending.map(|holder| (name.to_owned(), holder)));
+        }
+    }
+
     pub(crate) fn new(
         keyring: Option<Arc<Keyring>>,
         certificates: Option<Arc<Certificates>>,
         rules: TrustRules,
     ) -> Trust {
-        Trust { keyring, certificates, rules, logged: Mutex::default() }
+        Trust {
+            keyring,
+            certificates,
+            rules,
+            logged: Mutex::default(),
+            last_uses: Arc::default(),
+            ending_clients: Mutex::default(),
+        }
     }
 
     /// Logs whom the node trusts although its operator may not expect it, at each start.
@@ -127,6 +157,7 @@ impl Trust {
             // After a downtime, the node may not know yet that a token was revoked.
             is_certain: is_known && (members.identities().is_empty() || has_caught_up),
             has_caught_up,
+            last_uses: Arc::clone(&self.last_uses),
             members,
         }
     }
@@ -171,6 +202,7 @@ impl Trust {
         Ok(if is_member {
             Proof::NodeCertificate(holder.name.into())
         } else {
+            self.note_client(&holder.name, connection);
             Proof::ClientCertificate(holder.name.into())
         })
     }

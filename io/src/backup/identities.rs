@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use drey_core::Error;
 use drey_core::archive::is_unfinished;
-use drey_core::internal::{Command, Operation};
+use drey_core::internal::access::{AccessChange, Record, User};
+use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
-use drey_core::system::{Identities, Identity, Members, SystemWrite};
+use drey_core::system::{Identities, Members, SystemWrite};
 
 use super::repeat::{PATIENCE, START_PATIENCE, is_temporary, repeat};
 use crate::calls::members::members_now;
@@ -50,8 +51,9 @@ pub struct RestoredIdentities {
 
 /// What a restore will do with the identities. It is decided before the cluster gets the buckets.
 pub(super) struct Plan {
+    archived: Identities,
     /// Those that have not expired. The first identity of a cluster must be a permanent administrator.
-    identities: Vec<Identity>,
+    identities: Vec<Arc<User>>,
     adds: bool,
 }
 
@@ -64,22 +66,25 @@ impl Plan {
         takes_all_buckets: bool,
     ) -> Result<Plan, Error> {
         let (is_wanted, adds) = match with {
-            WithIdentities::Always if archived.is_empty() => {
+            WithIdentities::Always if !archived.has_any() => {
                 let why =
                     "the archive has no identities: only a backup of all buckets has them, if its cluster has any";
                 return Err(Error::NotFound(why.to_owned()));
             }
             WithIdentities::Always => (true, true),
-            WithIdentities::InNewCluster if takes_all_buckets && !archived.is_empty() => {
+            WithIdentities::InNewCluster if takes_all_buckets && archived.has_any() => {
                 (true, repeat(START_PATIENCE, is_temporary, || is_new(node, archived_cluster)).await?)
             }
             WithIdentities::InNewCluster | WithIdentities::Never => (false, false),
         };
         let now_ms = runtime::now().wall_ms;
-        let mut identities: Vec<_> =
-            archived.iter().filter(|it| is_wanted && !it.is_expired(now_ms)).cloned().collect();
+        let mut identities: Vec<_> = archived
+            .users()
+            .filter(|it| is_wanted && it.expires_ms.is_none_or(|at_ms| at_ms > now_ms))
+            .cloned()
+            .collect();
         identities.sort_by_key(|identity| !identity.is_permanent_administrator());
-        Ok(Plan { identities, adds })
+        Ok(Plan { archived, identities, adds })
     }
 
     pub(super) async fn apply(self, node: &NodeHandle) -> Result<RestoredIdentities, Error> {
@@ -94,24 +99,58 @@ impl Plan {
     }
 
     async fn add(&self, node: &NodeHandle, restored: &mut RestoredIdentities) -> Result<(), Error> {
-        if self.identities.is_empty() {
+        if self.identities.is_empty() && !self.adds {
             return Ok(());
         }
         let current = || repeat(PATIENCE, is_temporary, || members_now(node));
         let mut members = current().await?;
-        for identity in self.identities.iter().filter(|identity| self.adds && is_free(identity, &members)) {
-            let create = SystemWrite::CreateIdentity { identity: identity.clone(), only_first: false };
-            let create = Operation::Write(Command::system(create));
-            repeat(PATIENCE, is_temporary, || node.perform(create.clone())).await?;
-            restored.added += 1;
+        let writes = if self.adds { self.writes(&members) } else { Vec::new() };
+        for (write, users) in writes {
+            let add = Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write });
+            repeat(PATIENCE, is_temporary, || node.perform(add.clone())).await?;
+            restored.added += users;
         }
         if restored.added > 0 {
             members = current().await?;
             restored.members = Some(Arc::clone(&members));
         }
-        let omitted = self.identities.iter().filter(|identity| !can_log_in(identity, &members));
-        restored.omitted = omitted.map(|identity| identity.name.clone()).collect();
+        let present = members.identities();
+        let omitted =
+            self.identities.iter().filter(|user| !can_log_in(user, present) || !self.has_its_roles(user, present));
+        restored.omitted = omitted.map(|user| user.name.clone()).collect();
         Ok(())
+    }
+
+    /// Returns the writes that add what the cluster lacks, each with its number of users.
+    fn writes(&self, members: &Members) -> Vec<(Write, u64)> {
+        let present = members.identities();
+        let users = self.identities.iter().filter(|user| is_free(user, members) && self.has_its_roles(user, present));
+        if !self.archived.has_records() {
+            let create = |user: &User| SystemWrite::CreateIdentity { identity: user.identity(), only_first: false };
+            return users.map(|user| (Write::System(create(user)), 1)).collect();
+        }
+        let others =
+            self.archived.records().filter(|it| !matches!(it, Record::User(_)) && present.record(&it.name()).is_none());
+        let mut records = others.chain(users.cloned().map(Record::User)).peekable();
+        let mut writes = Vec::new();
+        while records.peek().is_some() {
+            let mut change = AccessChange::default();
+            let mut users = 0;
+            while !change.is_full()
+                && let Some(record) = records.next()
+            {
+                users += u64::from(matches!(record, Record::User(_)));
+                change.put(present, record);
+            }
+            change.enforces = records.peek().is_none() && !self.archived.is_empty();
+            writes.push((Write::ChangeAccess(change.into()), users));
+        }
+        writes
+    }
+
+    /// Another role of the same name could give a user more than it had.
+    fn has_its_roles(&self, user: &User, present: &Identities) -> bool {
+        user.roles.iter().all(|name| present.role(name).is_none_or(|role| Some(role) == self.archived.role(name)))
     }
 }
 
@@ -126,13 +165,18 @@ async fn is_new(node: &NodeHandle, archived_cluster: &str) -> Result<bool, Error
 }
 
 /// Returns whether the cluster has never had an identity's name, and has not given its token to another.
-fn is_free(identity: &Identity, members: &Members) -> bool {
-    !members.has_or_had_identity(&identity.name)
-        && identity.token.is_none_or(|token| members.identities().with_token(&token).is_none())
+fn is_free(user: &User, members: &Members) -> bool {
+    let present = members.identities();
+    !members.has_or_had_identity(&user.name)
+        && present.user(&user.name).is_none()
+        && user.secrets.iter().all(|secret| present.holder_of(&secret.hash).is_none())
 }
 
-/// Returns whether an identity exists with the same token and rights.
-fn can_log_in(archived: &Identity, members: &Members) -> bool {
-    let present = members.identities().get(&archived.name);
-    present.is_some_and(|present| *present == Identity { created_ms: present.created_ms, ..archived.clone() })
+/// Returns whether a user exists with the same secrets and rights.
+fn can_log_in(archived: &User, present: &Identities) -> bool {
+    present.user(&archived.name).is_some_and(|present| {
+        let User { owner, created_ms, .. } = **present;
+        present.secrets.iter().map(|it| it.hash).eq(archived.secrets.iter().map(|it| it.hash))
+            && **present == User { owner, created_ms, secrets: present.secrets.clone(), ..archived.clone() }
+    })
 }

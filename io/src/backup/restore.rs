@@ -337,6 +337,8 @@ impl Restoration<'_> {
         while let Some(part) = archive.next_part().map_err(unreadable)? {
             match part {
                 Part::Record(Record::EndOfBucket(_)) => break,
+                // The limits must not apply to the keys that are still in flight.
+                Part::Limits(_) => writes.finish().await?,
                 Part::Protection if !is_copy => self.protected.push(name.clone()),
                 _ => {}
             }

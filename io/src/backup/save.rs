@@ -8,10 +8,11 @@ use drey_core::Error;
 use drey_core::archive::{ArchivedBucket, Source, Writer, is_unfinished};
 use drey_core::limits::VIEW_IDLE_MS_MAX;
 use drey_core::operation::BucketInfo;
+use drey_core::operation::ReadMode;
 use futures_lite::future::block_on;
 
 use super::{spawn, stopped};
-use crate::calls::{functions, members, protection};
+use crate::calls::{functions, members, protection, quotas};
 use crate::embedded::{Entries, IntoBytes};
 use crate::node::handle::NodeHandle;
 use crate::runtime;
@@ -90,11 +91,12 @@ async fn write(
     send(start)?;
     if is_complete {
         let members = members::members_now(node).await?;
-        if !members.identities().is_empty() {
+        if members.identities().has_any() {
             send(archive.identities(members.identities()))?;
         }
     }
     let protected = protection::among(node, buckets.iter().map(|bucket| &bucket.name)).await?;
+    let policies = quotas::among(node, ReadMode::Linearizable, buckets.iter().map(|bucket| &bucket.name)).await?;
     for BucketInfo { name, created_ms, default_ttl_ms, max_bytes, .. } in buckets {
         let mut scan = Entries::export(node.clone(), name.clone());
         let first = async { Ok((scan.next_page().await?, functions::read(node, name.clone()).await?)) };
@@ -104,6 +106,7 @@ async fn write(
             first => first?,
         };
         let (version, is_protected) = (scan.version(), protected.contains(&name));
+        let limits = policies.get(&name).map(|policy| policy.with_limits(default_ttl_ms, max_bytes));
         send(archive.bucket(&ArchivedBucket { name, created_ms, version, default_ttl_ms, max_bytes }))?;
         while let Some(entries) = page {
             let started = Instant::now();
@@ -115,6 +118,7 @@ async fn write(
         if is_protected {
             send(archive.protection())?;
         }
+        limits.into_iter().try_for_each(|limits| send(archive.limits(limits)))?;
         send(archive.end_bucket())?;
     }
     send(archive.end())

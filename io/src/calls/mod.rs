@@ -12,6 +12,8 @@ pub mod history;
 pub mod members;
 #[doc(hidden)]
 pub mod protection;
+#[doc(hidden)]
+pub mod quotas;
 pub mod watch;
 
 pub use crate::released::unexpected;

@@ -9,6 +9,7 @@ use drey_core::NodeId;
 use drey_core::internal::small_limits::TASK_BYTES_MAX;
 use drey_core::wire::Notice;
 
+use crate::auth::last_uses;
 use crate::node::shared::Shared;
 use crate::peers::link::PeerLink;
 use crate::threads::mailbox::ReplySender;
@@ -55,8 +56,11 @@ impl Questions {
                 self.unsent.push_back((now_ms + ANSWERED_WITHIN_MS, (question, caller)));
             }
             Request::Received(peer, Notice::Question(number, question)) => {
-                let answer =
-                    shared.extension.get().filter(|_| !question.is_empty()).map(|extension| extension.answer(question));
+                let answer = match &question[..] {
+                    [] => None,
+                    last_uses::QUESTION => Some(shared.trust.last_uses.answer()),
+                    _ => shared.extension.get().map(|extension| extension.answer(question)),
+                };
                 let answer = answer.filter(|answer| answer.len() <= TASK_BYTES_MAX).unwrap_or_default();
                 if let Some(link) = links.get(&peer) {
                     link.send_notice(&Notice::Answer(number, answer), shared);

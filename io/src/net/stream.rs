@@ -52,6 +52,14 @@ impl Stream {
         }
     }
 
+    /// Returns the text under which the other side's certificate would be revoked.
+    #[doc(hidden)]
+    pub fn certificate(&self) -> Option<String> {
+        let Stream::Tls(stream, Proof::ClientCertificate(_) | Proof::NodeCertificate(_)) = self else { return None };
+        let (serial, name) = drey_tls::internal::serial_and_name(stream.get_ref().1.peer_certificates()?.first()?)?;
+        drey_tls::internal::revocation_of(&serial, &name)
+    }
+
     /// Returns whether the other side sends no more. This takes a system call.
     #[doc(hidden)]
     pub fn is_closed_by_peer(&self) -> bool {

@@ -37,6 +37,7 @@ impl<'a> HistoryArchive<'a> {
         let version = machine.version_of(name);
         write(writer.bucket(&ArchivedBucket { name: name.clone(), created_ms, version, default_ttl_ms, max_bytes }));
         salvage_history(store, machine, name, &mut |entries| write(writer.entries(now_ms, &entries)))?;
+        machine.policy(name).inspect(|policy| write(writer.limits(policy.with_limits(default_ttl_ms, max_bytes))));
         write(writer.end_bucket());
         Ok(())
     }

@@ -211,7 +211,8 @@ impl ShardHandle {
         let is_own = || {
             matches!(
                 operation,
-                Operation::Status | Operation::Read(_, _, ReadOp::Growing { .. } | ReadOp::Imports { .. })
+                Operation::Status
+                    | Operation::Read(_, _, ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. })
             )
         };
         if !has_served.load(Ordering::Relaxed) && !is_own() {

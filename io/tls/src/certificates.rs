@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::SystemTime;
 
@@ -18,6 +19,13 @@ use crate::pem_files::{read_certificates, read_file, read_own, unreadable};
 
 /// The maximum size of the list of CA names that clients get, in bytes.
 const CA_NAMES_BYTES_MAX: usize = 16 << 10;
+
+static REQUIRES_TLS13: AtomicBool = AtomicBool::new(false);
+
+/// Lets the nodes that this process starts from now on refuse TLS 1.2.
+pub fn require_tls13() {
+    REQUIRES_TLS13.store(true, Relaxed);
+}
 
 /// The files of a node or a client, in PEM.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,12 +56,14 @@ struct Current {
     client: Option<Arc<ClientConfig>>,
     peer: Option<Arc<ClientConfig>>,
     own: Option<Holder>,
+    authorities: Vec<Holder>,
 }
 
 /// The contents of the files at one moment.
 struct Contents {
     own: Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>,
     roots: Option<Arc<RootCertStore>>,
+    authorities: Vec<Holder>,
 }
 
 impl Certificates {
@@ -136,6 +146,12 @@ impl Certificates {
         self.with(|current| current.own.as_ref().map(|own| own.expires_at))
     }
 
+    /// Returns the trusted CAs, and the intermediate ones of the own chain.
+    #[doc(hidden)]
+    pub fn authorities(&self) -> Vec<Holder> {
+        self.with(|current| current.authorities.clone())
+    }
+
     fn with<T>(&self, read: impl FnOnce(&Current) -> T) -> T {
         read(&self.current.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -168,20 +184,26 @@ impl CertificateFiles {
             (Some(certificate), Some(key)) => Some(read_own(certificate, key)?),
             _ => None,
         };
+        let mut authorities = Vec::<Holder>::new();
         let roots = self.ca.as_ref().map(|path| {
             let mut roots = RootCertStore::empty();
             for root in read_certificates(path)? {
+                authorities.extend(Holder::of(&root));
                 roots.add(root).map_err(|_| unreadable(path, &"one of its certificates is damaged"))?;
             }
             Ok::<_, TlsError>(Arc::new(roots))
         });
-        Ok(Contents { own, roots: roots.transpose()? })
+        // A renewed CA can stand beside its former certificate.
+        authorities.sort_by(|one, other| one.name.cmp(&other.name).then(other.expires_at.cmp(&one.expires_at)));
+        authorities.dedup_by(|one, other| one.name == other.name);
+        authorities.extend(own.iter().flat_map(|(chain, _)| chain.iter().skip(1)).flat_map(Holder::of));
+        Ok(Contents { own, roots: roots.transpose()?, authorities })
     }
 }
 
 impl Current {
     fn of(files: &CertificateFiles, fingerprint: Fingerprint) -> Result<Current, TlsError> {
-        let Contents { own, roots } = files.read()?;
+        let Contents { own, roots, authorities } = files.read()?;
         let provider = Arc::new(provider());
         let wrong_key = |error: rustls::Error| {
             let named = |path: &Option<PathBuf>| path.as_deref().unwrap_or(Path::new("")).display().to_string();
@@ -208,7 +230,7 @@ impl Current {
             Arc::new(peer)
         });
         let server = own.map(|own| server_config(roots, &provider, own, wrong_key)).transpose()?.map(Arc::new);
-        Ok(Current { fingerprint, server, client: client.map(Arc::new), peer, own: holder })
+        Ok(Current { fingerprint, server, client: client.map(Arc::new), peer, own: holder, authorities })
     }
 }
 
@@ -218,8 +240,9 @@ fn server_config(
     (chain, key): (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>),
     wrong_key: impl FnOnce(rustls::Error) -> TlsError,
 ) -> Result<ServerConfig, TlsError> {
+    let only_tls13 = [&rustls::version::TLS13];
     let builder = ServerConfig::builder_with_provider(Arc::clone(provider))
-        .with_safe_default_protocol_versions()
+        .with_protocol_versions(if REQUIRES_TLS13.load(Relaxed) { &only_tls13 } else { rustls::DEFAULT_VERSIONS })
         .map_err(TlsError::setup)?;
     let builder = match roots {
         Some(roots) => {

@@ -1,11 +1,13 @@
 //! The holder of a certificate.
 
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use rustls::pki_types::CertificateDer;
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
 use crate::keyring::TlsError;
+use crate::pem_files::{read_certificates, unreadable};
 
 /// The holder, as the certificate names it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,4 +42,27 @@ impl Holder {
             expires_at: SystemTime::UNIX_EPOCH + Duration::from_secs(expires),
         })
     }
+}
+
+/// Returns the serial number of a certificate in hexadecimal, and the name of its holder.
+pub fn serial_and_name(certificate: &CertificateDer<'_>) -> Option<(String, String)> {
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    Some((parsed.raw_serial_as_string(), Holder::of(certificate).ok()?.name))
+}
+
+/// Like [`serial_and_name`], for the first certificate in a file.
+pub fn serial_and_name_in(path: &Path) -> Result<(String, String), TlsError> {
+    let certificates = read_certificates(path)?;
+    if certificates.first().is_some_and(|first| X509Certificate::from_der(first).is_ok_and(|(_, it)| it.is_ca())) {
+        return Err(unreadable(path, &"it belongs to an authority: remove that from --tls-ca instead"));
+    }
+    certificates.first().and_then(serial_and_name).ok_or_else(|| unreadable(path, &"it is damaged"))
+}
+
+/// Returns the text under which a cluster revokes a certificate. A fingerprint would not do, because the holder of a
+/// certificate can change its ECDSA signature into another valid one.
+pub fn revocation_of(serial: &str, name: &str) -> Option<String> {
+    let digits = serial.replace(':', "").to_ascii_lowercase();
+    let is_number = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+    is_number.then(|| format!("{:0>1} {name}", digits.trim_start_matches('0')))
 }

@@ -16,6 +16,7 @@ mod foreign;
 mod holder;
 mod issue;
 mod keyring;
+mod login;
 mod pem_files;
 mod secret;
 mod token;
@@ -32,7 +33,10 @@ pub use token::{derive_token, generate_token, hash_token, is_generated_token};
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::certificates::require_tls13;
     pub use crate::foreign::{ForeignTls, OptionNames};
+    pub use crate::holder::{revocation_of, serial_and_name, serial_and_name_in};
+    pub use crate::login::Login;
 }
 
 /// The maximum size of a file. All public authorities together take less than a tenth of it.

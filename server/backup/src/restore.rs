@@ -184,7 +184,7 @@ impl Restore<'_> {
         let program = env!("CARGO_PKG_VERSION").to_owned();
         let (mut writer, start) =
             Writer::start(&archive::Source { written_ms, cluster: self.head.cluster.clone(), program });
-        let identities = (!identities.is_empty()).then(|| writer.identities(identities));
+        let identities = identities.has_any().then(|| writer.identities(identities));
         send(output, [start].into_iter().chain(identities)).map(|()| writer)
     }
 

@@ -28,6 +28,7 @@ mod history;
 mod keys;
 pub mod limited_input;
 mod live;
+mod manage;
 mod manual;
 mod offline;
 mod options;

@@ -44,6 +44,8 @@ pub mod internal {
 }
 
 #[cfg(feature = "transport")]
+mod access;
+#[cfg(feature = "transport")]
 mod backups;
 #[cfg(feature = "transport")]
 pub mod blocking;

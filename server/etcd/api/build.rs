@@ -9,7 +9,9 @@ fn main() {
     let mut builder = tonic_prost_build::configure().bytes(".").emit_rerun_if_changed(false);
     for message in DescriptorPool::from_file_descriptor_set(descriptors.clone()).expect("it is valid").all_messages() {
         let derive = match message.name() {
-            "LeaderKey" => "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]",
+            "LeaderKey" | "KeyPermission" | "UserAddOptions" => {
+                "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]"
+            }
             name if name.contains("Request") || name == "Compare" => "#[derive(serde::Deserialize)] #[serde(default)]",
             _ => "#[derive(serde::Serialize)]",
         };

@@ -32,8 +32,11 @@ const MOVE_CHECK_MS: u64 = 50;
 
 /// Returns the header of a call that does not use the keyspace. Its caller may have no right to.
 pub(crate) async fn local_header(keyspace: Keyspace<'_>) -> Served<Option<Header>> {
-    let grants = keyspace.call.permissions()?.grants;
-    if grants.iter().any(|grant| grant.allows(Permission::Read, keyspace.name.as_str()))
+    let Keyspace { call, name } = keyspace;
+    let may_describe =
+        call.may(Permission::Read, name).is_ok() || call.restrictions(name).is_some_and(|it| it.has_keys());
+    if call.permissions()?.is_served
+        && may_describe
         && let Ok(described) = keyspace.describe(ReadMode::Local, TIMEOUT_DEFAULT_MS).await
     {
         return Ok(header(keyspace, described.header));

@@ -33,6 +33,19 @@ pub(crate) const BAD_TRANSFEREE: Known = Known(Code::FailedPrecondition, "bad le
 pub(crate) const AUTH_NOT_ENABLED: Known = Known(Code::FailedPrecondition, "authentication is not enabled");
 pub(crate) const AUTH_FAILED: Known =
     Known(Code::InvalidArgument, "authentication failed, invalid user ID or password");
+pub(crate) const NO_ROOT_USER: Known = Known(Code::FailedPrecondition, "root user does not exist");
+pub(crate) const NO_ROOT_ROLE: Known = Known(Code::FailedPrecondition, "root user does not have root role");
+pub(crate) const EMPTY_USER: Known = Known(Code::InvalidArgument, "user name is empty");
+pub(crate) const USER_EXISTS: Known = Known(Code::FailedPrecondition, "user name already exists");
+pub(crate) const USER_NOT_FOUND: Known = Known(Code::FailedPrecondition, "user name not found");
+pub(crate) const EMPTY_ROLE: Known = Known(Code::InvalidArgument, "role name is empty");
+pub(crate) const ROLE_EXISTS: Known = Known(Code::FailedPrecondition, "role name already exists");
+pub(crate) const ROLE_NOT_FOUND: Known = Known(Code::FailedPrecondition, "role name not found");
+pub(crate) const ROLE_NOT_GRANTED: Known = Known(Code::FailedPrecondition, "role is not granted to the user");
+pub(crate) const NO_PERMISSION: Known = Known(Code::InvalidArgument, "permission not given");
+pub(crate) const PERMISSION_NOT_GRANTED: Known =
+    Known(Code::FailedPrecondition, "permission is not granted to the role");
+pub(crate) const INVALID_MANAGEMENT: Known = Known(Code::InvalidArgument, "invalid auth management");
 
 impl Failure {
     pub(crate) fn new(code: Code, message: impl Into<String>) -> Failure {
@@ -88,9 +101,7 @@ impl From<Error> for Failure {
 pub(crate) fn refuse(call: &Call, error: Error) -> Status {
     match error {
         // After this error, clients authenticate.
-        Error::Unauthenticated(_) if !call.caller().has_token() => {
-            Failure::from(Known(Code::InvalidArgument, "user name is empty")).0
-        }
+        Error::Unauthenticated(_) if !call.caller().has_token() => Failure::from(EMPTY_USER).0,
         error => Failure::from(error).0,
     }
 }

@@ -28,8 +28,6 @@ macro_rules! refused {
 }
 
 const MEMBERS: &str = "drey changes its members with `drey start --join ADDRESS` and `drey remove NAME`";
-const USERS: &str = "drey has no users and roles: `drey token create NAME --grant etcd:admin --password-file \
-                     FILE` makes an identity; see also `drey token list`";
 
 /// Finds a call of etcd's API: see [`drey_service::rpc::Router`].
 pub fn route(format: Format, path: &str, headers: &mut HeaderMap) -> Option<Route> {
@@ -99,6 +97,21 @@ const CALLS: &[Row] = &[
     unary!(["Maintenance/HashKV", "maintenance/hashkv"], cluster::hash),
     unary!(["Maintenance/MoveLeader", "maintenance/transfer-leadership"], cluster::move_leader),
     streaming!(["Maintenance/Snapshot", "maintenance/snapshot"], snapshot::Snapshot),
+    unary!(["Auth/AuthEnable", "auth/enable"], auth::enable),
+    unary!(["Auth/AuthDisable", "auth/disable"], auth::disable),
+    unary!(["Auth/UserAdd", "auth/user/add"], auth::users::add),
+    unary!(["Auth/UserGet", "auth/user/get"], auth::users::get),
+    unary!(["Auth/UserList", "auth/user/list"], auth::users::list),
+    unary!(["Auth/UserDelete", "auth/user/delete"], auth::users::delete),
+    unary!(["Auth/UserChangePassword", "auth/user/changepw"], auth::users::change_password),
+    unary!(["Auth/UserGrantRole", "auth/user/grant"], auth::users::grant_role),
+    unary!(["Auth/UserRevokeRole", "auth/user/revoke"], auth::users::revoke_role),
+    unary!(["Auth/RoleAdd", "auth/role/add"], auth::roles::add),
+    unary!(["Auth/RoleGet", "auth/role/get"], auth::roles::get),
+    unary!(["Auth/RoleList", "auth/role/list"], auth::roles::list),
+    unary!(["Auth/RoleDelete", "auth/role/delete"], auth::roles::delete),
+    unary!(["Auth/RoleGrantPermission", "auth/role/grant"], auth::roles::grant),
+    unary!(["Auth/RoleRevokePermission", "auth/role/revoke"], auth::roles::revoke),
     (
         &["Maintenance/Hash", "maintenance/hash"],
         refused!(Unimplemented, "drey compares its replicas by itself: `drey node` shows the scrubs"),
@@ -120,8 +133,5 @@ fn find(table: &[Row], name: &str) -> Option<Method> {
 
 /// Returns the refusal of a call that drey has another command for.
 fn replaced(name: &str) -> Option<Method> {
-    if name.starts_with("Cluster/") || name.starts_with("cluster/member/") {
-        return Some(refused!(Unimplemented, MEMBERS));
-    }
-    (name.starts_with("Auth/") || name.starts_with("auth/")).then_some(refused!(Unimplemented, USERS))
+    (name.starts_with("Cluster/") || name.starts_with("cluster/member/")).then_some(refused!(Unimplemented, MEMBERS))
 }

@@ -148,6 +148,7 @@ impl Responder for Snapshot {
         if let Some(mut requests) = self.request.take() {
             requests.try_next().await?;
             self.pass = Some(Box::pin(Pass::after_measuring(keyspace)).await?);
+            keyspace.call.audit_export("etcd snapshot", keyspace.name);
         }
         while self.unsent.is_empty() {
             let Some(mut pass) = self.pass.take() else {

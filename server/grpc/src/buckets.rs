@@ -2,14 +2,15 @@
 
 use drey_client::proto::{
     Bucket, BucketImport, CreateBucketRequest, CreateBucketResponse, DescribeBucketRequest, DropBucketRequest,
-    DropBucketResponse, ListBucketsRequest, ListBucketsResponse, ProtectRequest, ProtectResponse,
+    DropBucketResponse, ListBucketsRequest, ListBucketsResponse, ProtectRequest, ProtectResponse, UpdateBucketRequest,
 };
 use drey_core::internal::replication::ImportInfo;
+use drey_core::internal::{LimitsChange, Policy};
 use drey_core::name::BucketName;
 use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
 use drey_service::internal::counts::{self, Described, KeyCount};
-use drey_service::internal::{imports, protection};
+use drey_service::internal::{imports, protection, quotas};
 use drey_service::{Call, history, json};
 
 use crate::convert;
@@ -23,7 +24,9 @@ pub(crate) async fn create(call: &Call, request: CreateBucketRequest) -> Result<
     let history = history::after_creation(call, &info, created, history_ms).await;
     // The bucket exists by now, so a failed read must not fail the call.
     let is_protected = !created && counts::protected(call, [&info.name]).await.is_ok_and(|found| !found.is_empty());
-    let bucket = bucket(counts::of_bucket(call, &info).await, (info, history), is_protected);
+    let policy =
+        if created { None } else { counts::policies(call, [&info.name]).await.unwrap_or_default().remove(&info.name) };
+    let bucket = bucket(counts::of_bucket(call, &info).await, (info, history), is_protected, policy);
     Ok(CreateBucketResponse { bucket: Some(bucket), created })
 }
 
@@ -40,8 +43,9 @@ pub(crate) async fn describe(call: &Call, request: DescribeBucketRequest) -> Res
     let info = buckets::describe(call, name.clone()).await?;
     let is_protected = !counts::protected(call, [&name]).await?.is_empty();
     let importing = imports::among(call, [&name]).await?.remove(&name).map(import);
+    let policy = counts::policies(call, [&name]).await?.remove(&name);
     let count = counts::of_bucket(call, &info).await;
-    Ok(Bucket { importing, ..bucket(count, (info, history::describe(call, name).await?), is_protected) })
+    Ok(Bucket { importing, ..bucket(count, (info, history::describe(call, name).await?), is_protected, policy) })
 }
 
 /// `Buckets.List`.
@@ -49,9 +53,14 @@ pub(crate) async fn list(call: &Call, request: ListBucketsRequest) -> Result<Lis
     let found = counts::list(call, &request.prefix).await?;
     let protected = counts::protected(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
     let mut imports = imports::among(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
+    let mut policies = counts::policies(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
     let describe = |(count, described): (KeyCount, Described)| {
         let is_protected = protected.contains(&described.0.name);
-        Bucket { importing: imports.remove(&described.0.name).map(import), ..bucket(count, described, is_protected) }
+        let policy = policies.remove(&described.0.name);
+        Bucket {
+            importing: imports.remove(&described.0.name).map(import),
+            ..bucket(count, described, is_protected, policy)
+        }
     };
     Ok(ListBucketsResponse { buckets: found.into_iter().map(describe).collect() })
 }
@@ -61,7 +70,15 @@ pub(crate) async fn protect(call: &Call, request: ProtectRequest) -> Result<Prot
     Ok(ProtectResponse { changed: protection::set(call, BucketName::new(request.bucket)?, !request.lift).await? })
 }
 
-fn bucket(count: KeyCount, (info, history): Described, is_protected: bool) -> Bucket {
+/// `Buckets.Update`.
+pub(crate) async fn update(call: &Call, request: UpdateBucketRequest) -> Result<Bucket, Error> {
+    let UpdateBucketRequest { name, default_ttl_ms, max_bytes, evicts } = request;
+    quotas::set(call, BucketName::new(name.clone())?, LimitsChange::new(default_ttl_ms, max_bytes, evicts)).await?;
+    describe(call, DescribeBucketRequest { name }).await
+}
+
+fn bucket(count: KeyCount, (info, history): Described, is_protected: bool, policy: Option<Policy>) -> Bucket {
+    let Policy { evicts, evicted_keys, .. } = policy.unwrap_or_default();
     Bucket {
         name: info.name.as_str().to_owned(),
         group: info.group.0,
@@ -75,6 +92,8 @@ fn bucket(count: KeyCount, (info, history): Described, is_protected: bool) -> Bu
         history: history.map(json::history::message),
         is_protected,
         importing: None,
+        evicts,
+        evicted_keys,
     }
 }
 

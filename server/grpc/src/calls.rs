@@ -15,6 +15,7 @@ use drey_core::{Error, Version, ViewId};
 use drey_service::internal::scan::{PageWithCall, Scan, scan_at, scan_elements};
 use drey_service::internal::search::Search;
 use drey_service::internal::{kv, largest, records, wrong_reply};
+use drey_service::internal::{roles, users};
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::live::activity;
 use drey_service::status;
@@ -26,7 +27,7 @@ use crate::body::{Messages, ResponseBody};
 use crate::dispatch::IncomingCall;
 use crate::message::frame;
 use crate::refusal::Refusal;
-use crate::{backups, buckets, cluster, convert, health, history, import, pipeline, reflection, tokens, watch};
+use crate::{backups, buckets, cluster, convert, health, history, import, pipeline, reflection, watch};
 
 /// The maximum length of an unknown path in an error message.
 const PATH_CHARS_MAX: usize = 100;
@@ -85,6 +86,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Buckets/SetHistory" => call.unary(history::set).await,
         "/drey.v1.Buckets/Compact" => call.unary(history::compact).await,
         "/drey.v1.Buckets/Protect" => call.unary(buckets::protect).await,
+        "/drey.v1.Buckets/Update" => call.unary(buckets::update).await,
         "/drey.v1.Buckets/LargestKeys" => call.unary(largest::largest_keys).await,
         "/drey.v1.Buckets/Import" => call.unary(import::import).await,
         "/drey.v1.Buckets/Replicate" => call.unary(import::replicate).await,
@@ -96,9 +98,16 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Cluster/Join" => call.unary(cluster::join).await,
         "/drey.v1.Cluster/Invite" => call.unary(cluster::invite).await,
         "/drey.v1.Cluster/Remove" => call.unary(cluster::remove).await,
-        "/drey.v1.Cluster/CreateToken" => call.unary(tokens::create).await,
-        "/drey.v1.Cluster/ListTokens" => call.unary(tokens::list).await,
-        "/drey.v1.Cluster/RevokeToken" => call.unary(tokens::revoke).await,
+        "/drey.v1.Cluster/CreateToken" => call.unary(users::create).await,
+        "/drey.v1.Cluster/ListTokens" => call.unary(users::list).await,
+        "/drey.v1.Cluster/RevokeToken" => call.unary(users::revoke).await,
+        "/drey.v1.Cluster/UpdateToken" => call.unary(users::update).await,
+        "/drey.v1.Cluster/RotateToken" => call.unary(users::rotate).await,
+        "/drey.v1.Cluster/RevokeCertificate" => call.unary(users::revoke_certificate).await,
+        "/drey.v1.Cluster/ImportUser" => call.unary(users::import).await,
+        "/drey.v1.Cluster/SetRole" => call.unary(roles::set).await,
+        "/drey.v1.Cluster/ListRoles" => call.unary(roles::list).await,
+        "/drey.v1.Cluster/DeleteRole" => call.unary(roles::delete).await,
         "/drey.v1.Cluster/TransferLeader" => call.unary(cluster::transfer_leader).await,
         "/drey.v1.Cluster/ReloadConfig" => call.unary(cluster::reload_config).await,
 

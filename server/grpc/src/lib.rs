@@ -41,7 +41,6 @@ mod requests;
 mod rpc;
 mod small_frames;
 mod timeout;
-mod tokens;
 mod watch;
 
 use std::cell::Cell;

@@ -10,6 +10,7 @@
 //! - [`notices`] reaches the connections of this process from other threads;
 //! - [`hub`] has the subscribers of this process, [`waiters`] its blocked clients, and [`lookups`] its
 //!   counts of hits and misses;
+//! - [`access`] checks a command against the rights of a restricted user;
 //! - [`commands`] is the table of commands, with the meaning of each;
 //! - [`databases`] maps the numbers of databases to buckets;
 //! - [`value`] encodes replies, [`refusal`] is the table of errors, and [`doubles`] formats numbers;
@@ -18,6 +19,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 #![cfg_attr(not(feature = "scripts"), allow(dead_code, reason = "only scripts use some functions"))]
 
+mod access;
 mod commands;
 mod connection;
 mod databases;

@@ -6,6 +6,7 @@ use std::sync::{Arc, LazyLock};
 use drey_io::internal::state_of;
 use drey_service::{AnyBackend, Backend};
 
+use crate::access::log::Log;
 use crate::connection::clients::Clients;
 use crate::failover::Failover;
 use crate::hub::Hub;
@@ -16,6 +17,7 @@ pub(crate) struct NodeState {
     pub clients: Clients,
     pub recipients: Recipients,
     pub hub: Hub,
+    pub denials: Log,
     pub failover: Failover,
     pub is_dumping: AtomicBool,
 }

@@ -15,7 +15,7 @@ use matchit::Router;
 
 use crate::calls::{
     batches, buckets, cluster, collections, dashboard, descriptions, history, keys, live, metrics, node, overview,
-    probes, ranges, simple, snapshots, tokens, watch,
+    probes, ranges, roles, simple, snapshots, tokens, watch,
 };
 use crate::events::ReplyBody;
 use crate::openapi::Document;
@@ -104,6 +104,7 @@ modules! {
     Cluster: cluster;
     Snapshots: snapshots;
     Tokens: tokens;
+    Roles: roles;
     Probes: probes;
     Node: node;
     Metrics: metrics;
@@ -184,7 +185,7 @@ pub(crate) async fn answer(call: &Call, guard: CallGuard, head: &Parts, body: &m
         call.authenticate()?;
     }
     if let Some(route) = methods.find(&head.method) {
-        if matches!(route, Route::Tokens(_) | Route::Snapshots(_)) {
+        if matches!(route, Route::Tokens(_) | Route::Roles(_) | Route::Snapshots(_)) {
             call.may_be_administrator()?;
         }
         return serve(route, MatchedRequest { call, guard, head, params: found.params, body }).await;

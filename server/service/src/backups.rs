@@ -7,7 +7,7 @@ use drey_io::internal::{RestoredIdentities, WithIdentities};
 use drey_io::{Backup, RestoreOptions, Restored, Snapshot, Upload};
 
 use crate::Backend;
-use crate::identities::LAG_MAX;
+use crate::access::changes::LAG_MAX;
 use crate::members::Administration;
 
 /// How much of a list of names is logged.
@@ -86,7 +86,7 @@ impl<B: Backend> Administration<'_, B> {
         }
         let restoration = self.audit(&action, restoration);
         if let Some(members) = members {
-            self.wait_until_known(&members, self.call().caller().token(), LAG_MAX).await;
+            self.wait_until_known(members.changes(), LAG_MAX).await;
         }
         restoration
     }

@@ -1,22 +1,18 @@
 //! The setting of the continuous backup. It only changes after the members have tried the place.
 
-use std::sync::Arc;
-
 use drey_backup::{ObjectError, Place, Probe, PublicKeys};
 use drey_client::proto::{CheckBackupPlaceRequest, RecordVerificationRequest, SetBackupRequest, SetBackupResponse};
 use drey_core::Error;
-use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
+use drey_core::internal::{Command, Operation, Reply, Write};
 use drey_core::name::BucketName;
-use drey_core::operation::ReadMode;
-use drey_core::placement::SYSTEM_GROUP;
 use drey_core::printable::printable;
-use drey_core::system::{BackupChange, BackupSetting, Members};
+use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::wire::format::FORMAT_WITH_BOUNDS;
 use drey_io::calls::buckets::join_all;
 use drey_io::runtime;
 use tokio::sync::Semaphore;
 
-use crate::identities::LAG_MAX;
+use crate::access::changes::LAG_MAX;
 use crate::large_json::on_own_thread;
 use crate::members::Administration;
 use crate::{Backend, wrong_reply};
@@ -94,13 +90,6 @@ impl<B: Backend> Administration<'_, B> {
         self.store(Write::ChangeBackup(Box::new(verified))).await
     }
 
-    async fn current_members(&self) -> Result<Arc<Members>, Error> {
-        match self.call().ask(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members)).await? {
-            Reply::Members { members, .. } => Ok(members),
-            other => Err(wrong_reply(&other)),
-        }
-    }
-
     pub async fn check_backup_place(&self, request: CheckBackupPlaceRequest) -> Result<(), Error> {
         let (node, place) = (self.call().backend().node()?.clone(), parse_place(&request.place)?);
         try_store(move || Probe::check(&node, &place, request.probe)).await
@@ -141,7 +130,7 @@ impl<B: Backend> Administration<'_, B> {
         let action = command.to_string();
         match self.audit(&action, self.call().ask(Operation::Write(command)).await)? {
             Reply::Members { members, .. } => {
-                self.wait_until_known(&members, self.call().caller().token(), LAG_MAX).await;
+                self.wait_until_known(members.changes(), LAG_MAX).await;
                 Ok(())
             }
             other => Err(wrong_reply(&other)),

@@ -15,7 +15,9 @@ use drey_core::system::Permission;
 use prost::Message as _;
 use sha1::{Digest, Sha1};
 
+use crate::Backend;
 use crate::Call;
+use crate::audit::AuditedWrite;
 use crate::keys::kv;
 use crate::programs::{Line, Program, Report};
 
@@ -55,7 +57,7 @@ pub struct ElementEdit {
 
 /// Applies an edit. Returns false if the element or the type of the key is not as expected.
 pub async fn edit_element(call: &Call, bucket: &BucketName, edit: &ElementEdit) -> Result<bool, Error> {
-    call.require(Permission::Write, bucket, "txn")?;
+    call.require_or(Permission::Write, bucket, "txn", |rights| rights.write.contains(edit.key.as_bytes()))?;
     let line = edit.command()?;
     let entry = kv::find(call, ReadMode::Linearizable, bucket.clone(), edit.key.clone()).await?;
     if entry.as_ref().and_then(Entry::collection).is_none_or(|summary| summary.kind != edit.kind) {
@@ -68,8 +70,13 @@ pub async fn edit_element(call: &Call, bucket: &BucketName, edit: &ElementEdit) 
         reply_bytes_max: call.reserve_task_reply(REPLY_BYTES).await?,
         ..Program::default()
     };
-    let report = call.execute(bucket, Some(edit.key.clone()), program.encode_to_vec().into(), None).await?;
-    let Report { replies, limit, .. } = Report::decode(report).map_err(|_| unreadable())?;
+    let audited = AuditedWrite::of_task(call, bucket, [edit.key.as_bytes()].into_iter());
+    let program = Program { lists_writes: audited.is_some(), ..program }.encode_to_vec().into();
+    let send = |task, timeout_ms| call.backend().execute(task, timeout_ms);
+    let report = call.execute_with(bucket, Some(edit.key.clone()), program, None, send).await;
+    let report = report.and_then(|report| Report::decode(report).map_err(|_| unreadable()));
+    audited.into_iter().for_each(|write| write.end_task(report.as_ref().map(|report| &report.written_keys[..])));
+    let Report { replies, limit, .. } = report?;
     if let Some(limit) = limit {
         return Err(Error::Refused(message_of(limit.as_bytes())));
     }

@@ -16,7 +16,7 @@
 //!   of their elements;
 //! - [`tasks`] read, compute and then write, at their bucket's executor;
 //! - [`ownership`] keeps the sessions and idempotency keys of identities apart;
-//! - [`passwords`] turns a password into its token, and limits guesses;
+//! - `access` authenticates callers, and changes users and roles;
 //! - [`time_slice`] and [`large_json`] let long work take turns with other clients;
 //! - [`members`], [`identities`], [`backups`] and [`continuous_backup`] are the calls of administrators;
 //! - [`status`] returns the state of the node, [`metrics`] its metrics for Prometheus, and [`live`]
@@ -28,12 +28,12 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
+mod access;
 mod audit;
 mod backend;
 pub mod backups;
 pub mod budgets;
 mod call;
-mod caller;
 pub mod collections;
 mod connection;
 mod continuous_backup;
@@ -51,7 +51,6 @@ pub mod logging;
 pub mod members;
 pub mod metrics;
 mod ownership;
-mod passwords;
 pub mod pattern;
 mod programs;
 mod protobuf;
@@ -63,10 +62,10 @@ mod tasks;
 pub mod text;
 mod time_slice;
 
+pub use access::caller::{Caller, Permissions};
 pub use backend::{AnyBackend, Backend, Shards};
 pub use budgets::{Budgets, Client, Outgoing, Settings};
 pub use call::{Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
-pub use caller::{Caller, Permissions};
 pub use connection::{BoxedBody, Duplex, Socket};
 pub use drey_core::executor::{Overlay, overlay};
 use drey_io::calls::wrong_reply;
@@ -79,8 +78,10 @@ pub use time_slice::TimeSlice;
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use drey_io::calls::{protection, wrong_reply};
+    pub use drey_io::calls::{protection, quotas, wrong_reply};
 
+    pub use crate::access::{AccessSettings, acl, roles, users};
+    pub use crate::audit::AuditedWrite;
     pub use crate::budgets::client::connect_deferred;
     pub use crate::budgets::etcd_limits::EtcdLimits;
     pub use crate::budgets::reserve::USUAL_BYTES_MAX;
@@ -105,7 +106,7 @@ pub mod internal {
 
     /// The messages of tasks.
     pub mod programs {
-        pub use crate::programs::{Advance, Line, Pop, Program, Reply, Report, Wait, Watch};
+        pub use crate::programs::{Advance, Denial, Line, Pop, Program, Reply, Report, Wait, Watch};
     }
 
     /// The objects of Kubernetes, for people.

@@ -10,6 +10,7 @@ use drey_core::internal::{Operation, ReadOp, Reply};
 use drey_core::limits::MEMBERS_MAX;
 use drey_core::operation::ReadMode;
 use drey_core::placement::SYSTEM_GROUP;
+use drey_core::system::Identities;
 use drey_core::system::{Identity, Members, check_address, check_name};
 use drey_core::{Error, GroupId, NodeId};
 use drey_io::calls::members;
@@ -66,6 +67,12 @@ impl<B: Backend> Administration<'_, B> {
     /// Returns the identities as they were at the start of the call.
     pub fn identities(&self) -> impl Iterator<Item = &Identity> {
         self.rules.identities().iter()
+    }
+
+    /// Returns the users and roles as they were at the start of the call.
+    #[doc(hidden)]
+    pub fn users(&self) -> &Identities {
+        self.rules.identities()
     }
 
     /// Writes an action and its outcome to the audit log.

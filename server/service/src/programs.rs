@@ -53,6 +53,15 @@ pub struct Program {
     /// With this, no other field counts.
     #[prost(message, optional, boxed, tag = "14")]
     pub advance: Option<Box<Advance>>,
+    /// The encoded rights of a client that may use only some keys or commands. No such client exists before format 18.
+    #[prost(bytes = "bytes", optional, tag = "15")]
+    pub rights: Option<Bytes>,
+    /// Whether the report must have the written keys.
+    #[prost(bool, tag = "16")]
+    pub lists_writes: bool,
+    /// Whether it is the first transaction of its connection after a pop.
+    #[prost(bool, tag = "17")]
+    pub follows_pop: bool,
 }
 
 /// A step of an import, with commands of its source.
@@ -151,6 +160,11 @@ pub struct Report {
     /// The lines of an [`Advance`] that had no effect. `limit` has the error of the first.
     #[prost(uint32, repeated, tag = "9")]
     pub refused_lines: Vec<u32>,
+    #[prost(bytes = "bytes", repeated, tag = "10")]
+    pub written_keys: Vec<Bytes>,
+    /// What the rights of the client have denied last.
+    #[prost(message, optional, boxed, tag = "11")]
+    pub denial: Option<Box<Denial>>,
 }
 
 #[derive(Message)]
@@ -189,4 +203,16 @@ impl Wait {
     pub fn new(keys: &[Bytes], kind: Kind, timeout_ms: u64) -> Wait {
         Wait { keys: keys.to_vec(), kind: kind.name().to_owned(), timeout_ms, last_arguments: Vec::new() }
     }
+}
+
+/// A refusal by the ACL of a user, in the terms of `ACL LOG`.
+#[derive(Clone, PartialEq, Message)]
+pub struct Denial {
+    /// `command`, `key`, `channel` or `auth`.
+    #[prost(string, tag = "1")]
+    pub reason: String,
+    #[prost(string, tag = "2")]
+    pub object: String,
+    #[prost(string, tag = "3")]
+    pub user: String,
 }

@@ -28,11 +28,13 @@ impl<B: Backend> Call<B> {
         program: Bytes,
         waiter: Option<Waiter>,
     ) -> Result<Bytes, Error> {
+        self.require(Permission::Read, bucket, "txn")?;
         let send = |task, timeout_ms| self.backend().execute(task, timeout_ms);
         self.execute_with(bucket, first_key, program, waiter, send).await
     }
 
-    /// Like [`Call::execute`], with `send` in place of [`Backend::execute`].
+    /// Like [`Call::execute`], with `send` in place of [`Backend::execute`]. The program must also keep to the caller's
+    /// [restrictions](Call::restrictions).
     #[doc(hidden)]
     pub async fn execute_with<F: Future<Output = Result<Bytes, Error>>>(
         &self,
@@ -42,7 +44,7 @@ impl<B: Backend> Call<B> {
         waiter: Option<Waiter>,
         send: impl FnOnce(Task, u64) -> F,
     ) -> Result<Bytes, Error> {
-        self.require(Permission::Read, bucket, "txn")?;
+        self.require_or(Permission::Read, bucket, "txn", |rights| rights.has_keys())?;
         let (started, mut subject) = {
             let success = first_key.map(|key| BatchOp::Get { key }).into_iter().collect();
             let write = Write::Txn { compare: Vec::new(), success, failure: Vec::new() };
@@ -121,7 +123,7 @@ impl<B: Backend> Call<B> {
     /// Fails if the caller lacks a permission for a bucket.
     pub fn may(&self, permission: Permission, bucket: &BucketName) -> Result<(), Error> {
         let rules = self.backend().access();
-        if rules.is_open() { Ok(()) } else { self.caller().check(&rules, Some((permission, bucket.as_str()))) }
+        if rules.is_open() { Ok(()) } else { self.caller().check(&rules, Some((permission, bucket.as_str())), None) }
     }
 
     /// Like [`Call::may`], and writes a denied `action` to the audit log.

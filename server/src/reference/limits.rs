@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use drey_core::internal::access;
 use drey_core::internal::small_limits;
 use drey_core::limits;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
@@ -43,7 +44,7 @@ const DATA: &[Row] = &[
     ("a bitmap", Bytes(limits::BITMAP_BYTES_MAX), "`BITOP` takes 32 MiB"),
     ("fields of a stream's entry in an import", Count(limits::STREAM_FIELDS_MAX), ""),
     ("the name of a bucket", Bytes(limits::BUCKET_NAME_BYTES_MAX), "Letters, digits, `.`, `_`, `-`; no `.` first"),
-    ("the size of a bucket", Words("none"), "`drey create --max-bytes` sets one"),
+    ("the size of a bucket", Words("none"), "`drey update --max-bytes` sets one"),
     ("buckets of a group", Count(limits::BUCKETS_PER_GROUP_MAX), "A cluster has 16 groups by default"),
     ("a time to live, or the time of a history", Words("100 years"), ""),
     (
@@ -194,8 +195,17 @@ const CLUSTERS: &[Row] = &[
     ("new members that have not started yet", Count(limits::JOINS_PENDING_MAX), ""),
     ("groups", Count(limits::GROUPS_MAX as usize), "`--groups`, when the cluster is created"),
     ("the name of a node", Bytes(limits::NODE_NAME_BYTES_MAX), ""),
-    ("grants of a token", Count(limits::GRANTS_MAX), "One grant can be for many buckets: `app-*:write`"),
-    ("all tokens together", Bytes(limits::IDENTITIES_BYTES_MAX), ""),
+    (
+        "grants of an identity or a role",
+        Count(access::KEY_GRANTS_MAX),
+        "One grant can be for many buckets: `app-*:write`",
+    ),
+    ("roles of an identity", Count(access::ROLES_MAX), ""),
+    ("tokens and passwords of an identity", Count(access::SECRETS_MAX), ""),
+    ("identities, roles and revoked certificates", Count(access::RECORDS_MAX), ""),
+    ("all of these together", Bytes(access::RECORDS_BYTES_MAX), ""),
+    ("grants of an identity before data format 18", Count(limits::GRANTS_MAX), ""),
+    ("all identities before data format 18", Bytes(limits::IDENTITIES_BYTES_MAX), ""),
 ];
 
 /// Returns the page.

@@ -70,6 +70,10 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
     let budgets = Budgets::new(&args.budgets);
     drey_service::internal::set_script_time_limit(&budgets, args.max_script_time);
     args.etcd_limits.apply_to(&budgets);
+    args.access.apply_to(&budgets);
+    if args.requires_tls13 {
+        drey_tls::internal::require_tls13();
+    }
     let mut config = match config(args, common, &budgets) {
         Ok(config) => config,
         Err(why) => return report_refusal(&why, (Exit::Usage, "drey start --help".to_owned())),

@@ -2,6 +2,7 @@
 
 mod audit;
 mod backups;
+mod changes;
 mod owners;
 mod passwords;
 mod secret;

@@ -35,7 +35,9 @@ fn outcome(options: &[String]) -> String {
     let failover = settings.failover;
     let etcd = settings.etcd_limits;
     format!(
-        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {failover:?} {etcd:?} {:?}",
+        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {failover:?} {etcd:?} {:?} {} {:?}",
+        settings.access,
+        settings.requires_tls13,
         StartArgs { config: None, origins: Origins::default(), ..*args }
     )
 }
@@ -54,7 +56,7 @@ fn errors(name: &str, text: &str) -> Vec<String> {
 
 /// Returns a valid value that is not the default.
 fn other_value(setting: &Setting<'_>) -> String {
-    let many = ["true", "7", "7s", "7MiB", "7GiB", "warn", "10.0.0.7:7", "n7=10.0.0.7:7", "https://example.com"];
+    let many = ["true", "7", "7s", "7MiB", "7GiB", "warn", "10.0.0.7:7", "n7=10.0.0.7:7", "https://example.com", "1.3"];
     let values = setting.possible_values().into_iter().chain(many.map(str::to_owned));
     let mut fitting =
         values.filter(|value| *value != setting.default() && setting.check(std::slice::from_ref(value)).is_ok());

@@ -59,7 +59,7 @@ fn a_refusal_says_what_to_do_instead_and_takes_a_script_back() {
     let server = Server::start();
     let mut client = server.connect();
     assert!(client.request("bgsave").starts_with("-ERR drey does not support BGSAVE: every write is on disk"));
-    assert!(client.request("ACL setuser app").starts_with("-ERR drey does not support ACL SETUSER: `drey token`"));
+    assert!(client.request("ACL load").starts_with("-ERR drey does not support ACL LOAD: the cluster"));
     assert!(client.request("EVAL \"redis.call('SET', 'a', 1) redis.pcall('SWAPDB', 0, 1)\" 0").contains("drey export"));
     client.check("EXISTS a", ":0");
 }

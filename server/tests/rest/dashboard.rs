@@ -38,7 +38,7 @@ fn browsers_get_html_and_other_clients_json() {
 }
 
 #[test]
-fn a_login_stores_the_token_in_a_cookie_for_the_dashboard_only() {
+fn a_login_stores_a_session_in_a_cookie_for_the_dashboard_only() {
     let server = Server::start();
     let mut client = Client::connect(&server);
     let caller = client.get("/v1/caller").json(200);
@@ -80,4 +80,5 @@ fn a_login_stores_the_token_in_a_cookie_for_the_dashboard_only() {
     assert!(
         logout.headers["set-cookie"].starts_with("drey_token=; ") && logout.headers["set-cookie"].contains("Max-Age=0")
     );
+    client.request("GET /v1/buckets", &own, "").error(401, "unauthenticated");
 }

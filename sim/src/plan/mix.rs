@@ -20,6 +20,7 @@ pub(crate) struct Mix {
     pub round_faults: bool,
     pub protected_fields: bool,
     pub imports: bool,
+    pub cache: bool,
 }
 
 /// The knobs of this thread. Dropping this restores the values of production.
@@ -42,6 +43,7 @@ impl Plan {
             round_faults: draw(500, Feature::Hunts),
             protected_fields: draw(300, Feature::Owners) && self.older == 0,
             imports: draw(300, Feature::Owners) && self.older == 0,
+            cache: draw(300, Feature::Hoards) && self.older == 0,
         }
     }
 

@@ -98,6 +98,7 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::ImportedKeysExpire, "an importing bucket has the data of its offset", 0),
     (ExtraMutation::ImportTakesOtherWrites, "an importing bucket refuses other writers", 0),
     (ExtraMutation::ImportRepeatsSteps, "an importing bucket takes only the next step of its import", 0),
+    (ExtraMutation::DefaultTtlEvicted, "only keys with a client's time to live are evicted", 13),
 ];
 
 /// A planted bug with a mutation of either type.

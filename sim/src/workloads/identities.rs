@@ -1,9 +1,13 @@
 //! A workload that creates and revokes identities. There must always be an administrator with a
 //! token that does not expire, so that somebody can administer the cluster.
 
+use drey_core::internal;
+use drey_core::internal::access::{AccessChange, Role};
+use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Reply};
 use drey_core::system::{Identity, Members, SystemWrite};
 
+use super::programs::within_plan;
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
 use crate::plan::Plan;
@@ -22,12 +26,20 @@ pub struct Identities {
     rng: Rng,
     /// The request of each client: the identity, and whether it is created or revoked.
     asked: Vec<Option<(Identity, bool)>>,
+    /// Whether it also adds roles, after which the group stores each identity in its own record.
+    adds_roles: bool,
+    roles: u64,
 }
 
 impl Identities {
     /// Creates the workload.
     pub fn new(plan: &Plan) -> Identities {
-        Identities { rng: Rng::stream(plan.seed, "registrars", 0), asked: vec![None; plan.workloads.identities] }
+        Identities {
+            rng: Rng::stream(plan.seed, "registrars", 0),
+            asked: vec![None; plan.workloads.identities],
+            adds_roles: plan.older == 0 && Rng::stream(plan.seed, "roles", 0).chance(500),
+            roles: 0,
+        }
     }
 
     fn draw(&mut self) -> Identity {
@@ -48,6 +60,13 @@ impl Workload for Identities {
         if self.rng.below(EVERY) > 0 {
             return None;
         }
+        if self.adds_roles && self.rng.chance(200) {
+            self.roles += 1;
+            let mut change = AccessChange::default();
+            change.put(&Default::default(), Role { name: format!("role-{}", self.roles), grants: Vec::new() });
+            let write = internal::Write::ChangeAccess(change.into()).into();
+            return Some(Request::any(Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write })));
+        }
         let (identity, is_created) = (self.draw(), self.rng.chance(500));
         let write = match is_created {
             true => SystemWrite::CreateIdentity { identity: identity.clone(), only_first: false },
@@ -65,7 +84,10 @@ impl Workload for Identities {
         _: &Context<'_>,
     ) -> Result<(), Violation> {
         let Some((identity, is_created)) = self.asked[client].take() else {
-            return Err(unexpected_reply("nothing", answer));
+            return match within_plan(answer) {
+                Answer::Refused | Answer::Unknown | Answer::Reply(Reply::Put { .. }) if self.adds_roles => Ok(()),
+                answer => Err(unexpected_reply("a role", answer)),
+            };
         };
         match answer {
             Answer::Refused | Answer::Unknown => Ok(()),

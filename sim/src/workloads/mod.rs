@@ -228,6 +228,9 @@ pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
     if mix.imports {
         workloads.push((1, Box::new(collections::imports::Imports::new(plan))));
     }
+    if mix.cache {
+        workloads.push((collections::cache::CLIENTS, Box::new(collections::cache::Cache::new(plan))));
+    }
     if counts.invalid_requests > 0 {
         workloads.push((counts.invalid_requests, Box::new(invalid_requests::InvalidRequests::new(plan))));
     }

@@ -14,14 +14,16 @@ use crate::wire::format::FORMAT_WITH_COLLECTIONS;
 #[derive(Clone, Copy, Debug)]
 pub(in crate::executor) struct FullBucket {
     pub max_bytes: u64,
+    /// The reserve begins here, if the last writes have exceeded the maximum, or if that was lowered.
+    pub accepted_bytes: u64,
     /// Its size after the round's tasks so far.
     pub bytes: u64,
 }
 
 impl FullBucket {
-    /// The last write before a bucket is full can exceed its size.
     fn has_reserve(self) -> bool {
-        self.bytes - self.bytes.min(self.max_bytes) < self.max_bytes / 8 + write_bytes_max(self.max_bytes)
+        self.bytes.saturating_sub(self.max_bytes.max(self.accepted_bytes))
+            < self.max_bytes / 8 + write_bytes_max(self.max_bytes)
     }
 }
 
@@ -60,7 +62,7 @@ mod tests {
 
     /// Returns whether the note of a worker in a full bucket counts as new data, which the leader refuses.
     fn is_refused(format: u16, uses_collections: bool) -> bool {
-        let full_bucket = Some(FullBucket { max_bytes: 100, bytes: 100 });
+        let full_bucket = Some(FullBucket { max_bytes: 100, accepted_bytes: 0, bytes: 100 });
         let mut overlay = Overlay { format, full_bucket, uses_collections, is_worker: true, ..Overlay::default() };
         overlay.put(&Key::new("job").expect("a key"), "taken".into(), None);
         overlay.end_task().adds_data

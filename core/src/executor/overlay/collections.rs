@@ -145,6 +145,8 @@ impl Overlay {
     pub(in crate::executor) fn begin_task(&mut self, task: &Task) {
         (self.owner, self.waiter, self.uses_collections) = (Some(task.owner), task.waiter, false);
         (self.is_worker, self.edit_bytes_max, self.head_bytes) = (false, None, 0);
+        self.rights = None;
+        self.has_trespassed = false;
         task.waiter.into_iter().for_each(|waiter| self.waiters.remove(waiter));
     }
 
@@ -179,6 +181,7 @@ impl Overlay {
                 value_changed: false,
                 ttl_changed: false,
                 has_default_ttl: false,
+                is_ttl_carried: false,
                 keeps_ttl,
             },
         );

@@ -1,6 +1,7 @@
 //! The means by which an interpreter keeps its commands within their limits, and without effects beyond.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -12,7 +13,9 @@ use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::deletions::TaskPosition;
 use crate::name::Key;
 use crate::operation::replication::Token;
+use crate::system::access::BucketRights;
 use crate::types::Version;
+use crate::wire::format::FORMAT_WITH_FORKS;
 
 /// The writes of a task at an earlier moment.
 #[derive(Debug, Default)]
@@ -88,9 +91,40 @@ pub trait TaskView {
 
     /// Fails if the bucket is importing, and the task is no step of that import.
     fn check_writable(&self) -> Result<(), Error>;
+
+    /// Checks each key that the task uses against these rights, whether its command declares that key or not.
+    fn confine(&mut self, rights: Arc<BucketRights>);
+
+    /// Returns whether the task has exceeded its rights since the last call. If so, the interpreter must take back the
+    /// writes of that command, and drop its reply.
+    fn take_trespass(&mut self) -> bool;
+
+    /// Notes that a written key has got its time to live from another key, and not from the client.
+    fn carry_ttl(&mut self, key: &Key);
+
+    /// Returns the keys that the task has written.
+    fn written_keys(&self) -> Vec<Bytes>;
 }
 
 impl TaskView for Overlay {
+    fn carry_ttl(&mut self, key: &Key) {
+        if let Some(pending) = self.pending.by_key.get_mut(key) {
+            pending.is_ttl_carried = self.format >= FORMAT_WITH_FORKS;
+        }
+    }
+
+    fn confine(&mut self, rights: Arc<BucketRights>) {
+        self.rights = Some(rights);
+    }
+
+    fn take_trespass(&mut self) -> bool {
+        std::mem::take(&mut self.has_trespassed)
+    }
+
+    fn written_keys(&self) -> Vec<Bytes> {
+        self.pending.by_key.keys().map(|key| key.as_bytes().clone()).collect()
+    }
+
     fn advance_import(&mut self, token: Token, progress: Bytes) {
         self.advance = Some((token, progress));
     }
@@ -115,6 +149,7 @@ impl TaskView for Overlay {
     }
 
     fn current_version(&mut self, key: &Key) -> Result<Version, Unread> {
+        self.check_rights(|rights| rights.knows(key.as_bytes()));
         if let Some(pending) = self.pending.by_key.get(key) {
             return Ok(if pending.entry.is_some() { WRITTEN } else { Version(0) });
         }

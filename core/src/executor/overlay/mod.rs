@@ -10,6 +10,7 @@ pub(super) mod limits;
 
 use std::collections::btree_map::Entry::{Occupied, Vacant};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
@@ -21,12 +22,14 @@ use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
 use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
+use crate::machine::CARRIED_TTL;
 use crate::machine::deletions::Deleted;
 use crate::machine::rounds::links::OF_PREDECESSOR;
 use crate::name::{Key, KeyRange};
 use crate::operation::replication::Token;
 use crate::operation::typed::{Content, Entry};
 use crate::operation::{BatchOp, Condition, Owner};
+use crate::system::access::BucketRights;
 use bound::FullBucket;
 use limits::{Savepoint, TaskView};
 
@@ -92,6 +95,9 @@ pub struct Overlay {
     owner: Option<Owner>,
     waiter: Option<Waiter>,
     edit_bytes_max: Option<usize>,
+    /// See [`TaskView::confine`].
+    rights: Option<Arc<BucketRights>>,
+    has_trespassed: bool,
     /// About the memory of the collections that it has changed, without their edits.
     head_bytes: usize,
     /// The entry to which [`Overlay::get`] has returned a reference.
@@ -108,6 +114,8 @@ struct Pending {
     ttl_changed: bool,
     /// Its time to live is the default of the bucket in which the write is applied.
     has_default_ttl: bool,
+    /// See [`TaskView::carry_ttl`].
+    is_ttl_carried: bool,
     /// It still has the time to live from before the round.
     keeps_ttl: bool,
 }
@@ -125,8 +133,13 @@ impl Overlay {
         Overlay { source: Some(source), waiters, format, full_bucket, refusal_of_writes, ..Overlay::default() }
     }
 
+    fn check_rights(&mut self, allows: impl FnOnce(&BucketRights) -> bool) {
+        self.has_trespassed |= !self.rights.as_deref().is_none_or(allows);
+    }
+
     /// All writes of keys go through here.
     fn write(&mut self, key: &Key, pending: Pending) {
+        self.check_rights(|rights| rights.write.contains(key.as_bytes()));
         self.write_count += 1;
         self.pending.bytes += pending.bytes();
         let former = self.pending.by_key.insert(key.clone(), pending);
@@ -141,6 +154,7 @@ impl Overlay {
     /// meaningful only for a key that was not written.
     #[doc(hidden)]
     pub fn entry(&mut self, key: &Key) -> Result<Option<&Entry>, Unread> {
+        self.check_rights(|rights| rights.knows(key.as_bytes()));
         // A key that was written is known, even if it was not read.
         if let Some(pending) = self.pending.by_key.get(key) {
             return Ok(pending.entry.as_ref());
@@ -174,6 +188,7 @@ impl Overlay {
     /// bucket whose keys expire all the time.
     #[doc(hidden)]
     pub fn entries(&mut self, range: &KeyRange, limit: usize, keys_only: bool) -> Result<Vec<Entry>, Unread> {
+        self.check_rights(|rights| rights.read.covers(range));
         let pending = self.pending.by_key.iter().map(|(key, pending)| (key, &pending.entry));
         let changes = self.written.iter().chain(pending).filter(|(key, _)| range.contains(key.as_bytes()));
         let changes: BTreeMap<_, _> = changes.map(|(key, entry)| (key.as_bytes().clone(), entry.clone())).collect();
@@ -198,6 +213,7 @@ impl Overlay {
                 value_changed: true,
                 ttl_changed: true,
                 has_default_ttl,
+                is_ttl_carried: false,
                 keeps_ttl: false,
             },
         );
@@ -209,11 +225,15 @@ impl Overlay {
             self.put(key, value, None);
             return Ok(());
         };
-        let of_ttl = |pending: &Pending| (pending.ttl_changed, pending.has_default_ttl);
-        let (ttl_changed, has_default_ttl) = self.pending.by_key.get(key).map(of_ttl).unwrap_or_default();
+        let of_ttl = |pending: &Pending| (pending.ttl_changed, pending.has_default_ttl, pending.is_ttl_carried);
+        let (ttl_changed, has_default_ttl, is_ttl_carried) =
+            self.pending.by_key.get(key).map(of_ttl).unwrap_or_default();
         let keeps_ttl = before.ttl_ms.is_some() && self.keeps_ttl(key);
         let entry = Some(Entry { value, content: Content::Value, ..before });
-        self.write(key, Pending { entry, head: None, value_changed: true, ttl_changed, has_default_ttl, keeps_ttl });
+        self.write(
+            key,
+            Pending { entry, head: None, value_changed: true, ttl_changed, has_default_ttl, is_ttl_carried, keeps_ttl },
+        );
         Ok(())
     }
 
@@ -239,6 +259,7 @@ impl Overlay {
                 value_changed,
                 ttl_changed: true,
                 has_default_ttl: false,
+                is_ttl_carried: false,
                 keeps_ttl: false,
             },
         );
@@ -262,6 +283,7 @@ impl Overlay {
                     value_changed: true,
                     ttl_changed: true,
                     has_default_ttl: false,
+                    is_ttl_carried: false,
                     keeps_ttl: false,
                 },
             );
@@ -345,16 +367,19 @@ impl Overlay {
 
     fn operations_on(&self, key: &Key, pending: &Pending) -> impl Iterator<Item = BatchOp> + use<> {
         let (key, Pending { entry, value_changed, ttl_changed, has_default_ttl, .. }) = (key.clone(), pending);
+        let flagged = |ttl_ms| if pending.is_ttl_carried { ttl_ms | CARRIED_TTL } else { ttl_ms };
         let operation = match entry {
             _ if !value_changed && !ttl_changed => None,
             // A key that was never in the bucket needs no deletion.
             None if self.steps.is_empty() && self.version(&key) == Some(Version(0)) => None,
             None => Some(BatchOp::Delete { key }),
             Some(Entry { value, .. }) if !ttl_changed => Some(BatchOp::Replace { key, value: value.clone() }),
-            Some(Entry { ttl_ms, .. }) if !value_changed => Some(BatchOp::Expire { key, ttl_ms: *ttl_ms }),
-            Some(Entry { value, ttl_ms, .. }) => {
-                Some(BatchOp::Put { key, value: value.clone(), ttl_ms: ttl_ms.filter(|_| !has_default_ttl) })
-            }
+            Some(Entry { ttl_ms, .. }) if !value_changed => Some(BatchOp::Expire { key, ttl_ms: ttl_ms.map(flagged) }),
+            Some(Entry { value, ttl_ms, .. }) => Some(BatchOp::Put {
+                key,
+                value: value.clone(),
+                ttl_ms: ttl_ms.filter(|_| !has_default_ttl).map(flagged),
+            }),
         };
         // A put cannot say that its key lives for ever.
         let persist = match &operation {

@@ -256,7 +256,9 @@ impl Applier<'_> {
             let mut heap = self.heap(target.data_version);
             let collections = (heap.collections + u64::from(is_new)).saturating_sub((!head.exists()).into());
             let value = head.exists().then(|| self.pages(target.data_version).store(head, &mut heap.last_id));
-            let record = value.transpose()?.map(|value| ValueRecord { version, expiry_ms, value, is_head: true });
+            let record = value
+                .transpose()?
+                .map(|value| ValueRecord { is_head: true, ..ValueRecord::plain(version, expiry_ms, value) });
             self.remove_sweep(target, &store_key, old_sweep_ms, old_expiry_ms);
             self.store_value(target, store_key.clone(), old_expiry_ms, record.as_ref(), Lineage::first(version));
             self.add_sweep(target, &store_key[target.data.len()..], sweep_ms);

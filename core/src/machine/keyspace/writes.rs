@@ -11,6 +11,7 @@ use crate::operation::Moment;
 use crate::operation::keyspace::{FIRST_VERSION, Header, KeyspaceWrite, Outcome};
 use crate::operation::typed::Reply;
 use crate::small_limits::BATCH_OPS_MAX;
+use crate::system::access::KeySet;
 use crate::types::Version;
 
 impl KeyspaceWrite {
@@ -53,10 +54,17 @@ impl Applier<'_> {
                 evaluated.map_or(Outcome::Unfinished, |evaluated| Outcome::Branch(evaluated.branch))
             }
             KeyspaceWrite::Grant { id, ttl_ms } => leases(vec![self.grant(name, id, ttl_ms)?]),
-            KeyspaceWrite::Revoke { id } => match self.end_lease(name, id, NewValue::Delete)? {
-                true => Outcome::Done,
-                false => Outcome::Unfinished,
-            },
+            KeyspaceWrite::RevokeWithin { id, ref keys } if !self.is_lease_within(name, id, keys)? => {
+                return Err(
+                    Error::PermissionDenied("the lease has keys that the caller may not write".to_owned()).into()
+                );
+            }
+            KeyspaceWrite::Revoke { id } | KeyspaceWrite::RevokeWithin { id, .. } => {
+                match self.end_lease(name, id, NewValue::Delete)? {
+                    true => Outcome::Done,
+                    false => Outcome::Unfinished,
+                }
+            }
             KeyspaceWrite::Renew { ref ids } => {
                 leases(ids.iter().map(|id| self.renew(name, *id)).collect::<Result<_, _>>()?)
             }
@@ -65,6 +73,18 @@ impl Applier<'_> {
             self.keyspace_mut(name);
         }
         Ok(Header { version: self.past(name)?.history.version(), term: self.term }.reply(outcome))
+    }
+
+    /// Reads one key of the lease for each range that has any.
+    fn is_lease_within(&self, name: &BucketName, id: u64, keys: &KeySet) -> Result<bool, Failure> {
+        let past = self.past(name)?;
+        let mut from: &[u8] = &[];
+        while let Some(key) = past.members(id, from, 1)?.pop() {
+            let Some(range) = keys.range_around(&key) else { return Ok(false) };
+            let Some(end) = &range.end else { break };
+            from = end;
+        }
+        Ok(true)
     }
 
     /// Gives a new bucket a history that begins at this version.

@@ -244,6 +244,10 @@ fn worst_entries() -> Vec<Vec<Command>> {
         vec![remove(), of_keyspace("keyspace", KeyspaceWrite::Compact { to: last })],
         vec![remove(), extended("keyspace", ExtendedWrite::Compact { to: Moment::Version(last) })],
         vec![of_keyspace("keyspace", KeyspaceWrite::Renew { ids: vec![LEASE; KEYS] })],
+        vec![of_keyspace(
+            "keyspace",
+            KeyspaceWrite::RevokeWithin { id: LEASE, keys: [everything()].into_iter().collect() },
+        )],
         vec![
             of_keyspace("keyspace", KeyspaceWrite::Revoke { id: LEASE }),
             extended("keyspace", ExtendedWrite::SetHistory { keep_ms: None }),
@@ -343,6 +347,7 @@ fn the_worst_entries_have_every_kind_of_write() {
             Transaction { .. },
             Grant { .. },
             Revoke { .. },
+            RevokeWithin { .. },
             Renew { .. },
         );
     }

@@ -26,6 +26,7 @@ use crate::limits::{FORMER_VALUE_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX, WR
 use crate::machine::applier::{Applier, Failure, NewValue, StoredValue, TargetBucket};
 use crate::machine::deletions::Deleted;
 use crate::machine::fields::{take_key, take_value};
+use crate::machine::quotas::eviction::{carries_ttl, without_flag};
 use crate::machine::record::ValueRecord;
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::delete_range::{Removable, decode_range, encode_range, range_len};
@@ -127,11 +128,11 @@ impl Codec for BatchOp {
 pub(super) fn validate(op: &BatchOp) -> Result<(), Error> {
     match op {
         BatchOp::Put { value, ttl_ms, .. } => {
-            check_ttl(*ttl_ms)?;
+            check_ttl(without_flag(*ttl_ms))?;
             check_value(value)
         }
         BatchOp::Append { value, .. } | BatchOp::Replace { value, .. } => check_value(value),
-        BatchOp::Expire { ttl_ms, .. } => check_ttl(*ttl_ms),
+        BatchOp::Expire { ttl_ms, .. } => check_ttl(without_flag(*ttl_ms)),
         BatchOp::DeleteRange { range, .. } => range.check(),
         BatchOp::Delete { .. } | BatchOp::Get { .. } | BatchOp::Increment { .. } => Ok(()),
     }
@@ -251,10 +252,16 @@ impl Applier<'_> {
         self.recorder.check_growth(batch.recorded_bytes)?;
         match op {
             BatchOp::Put { key, value, ttl_ms } => {
-                let expiry_ms = self.expiry_ms(batch.target, *ttl_ms);
+                let expiry_ms = self.expiry_ms(batch.target, without_flag(*ttl_ms));
                 let is_blind = expiry_ms.is_none();
                 let existing = if is_blind { StoredValue::default() } else { self.existing(batch.target, key)? };
-                self.set(batch, key, &existing, expiry_ms, value.clone())?;
+                let record = ValueRecord::plain(batch.version, expiry_ms, value.clone());
+                self.set(
+                    batch,
+                    key,
+                    &existing,
+                    ValueRecord { has_client_ttl: Some(ttl_ms.is_some() && !carries_ttl(op)), ..record },
+                )?;
                 Ok(affected(1))
             }
             BatchOp::Delete { key } => {
@@ -276,7 +283,7 @@ impl Applier<'_> {
             BatchOp::Replace { key, value } => {
                 let existing = self.existing(batch.target, key)?;
                 let expiry_ms = self.kept_expiry_ms(batch.target, &existing);
-                self.set(batch, key, &existing, expiry_ms, value.clone())?;
+                self.set(batch, key, &existing, ValueRecord::plain(batch.version, expiry_ms, value.clone()))?;
                 Ok(affected(1))
             }
             BatchOp::Expire { key, ttl_ms } => {
@@ -285,7 +292,8 @@ impl Applier<'_> {
                 self.check_room(batch, record.value.len())?;
                 let record = ValueRecord {
                     version: batch.version,
-                    expiry_ms: self.expiry_without_default_ms(*ttl_ms),
+                    expiry_ms: self.expiry_without_default_ms(without_flag(*ttl_ms)),
+                    has_client_ttl: Some(ttl_ms.is_some() && !carries_ttl(op)),
                     ..record
                 };
                 self.change(
@@ -310,7 +318,7 @@ impl Applier<'_> {
             Err(why) => return Err(cannot("increment", key, why).into()),
         };
         let expiry_ms = self.kept_expiry_ms(batch.target, &existing);
-        let record = self.set(batch, key, &existing, expiry_ms, sum)?;
+        let record = self.set(batch, key, &existing, ValueRecord::plain(batch.version, expiry_ms, sum))?;
         let entry = self.entry_of(key, record);
         with_entry(batch, 1, Some(entry))
     }
@@ -327,7 +335,7 @@ impl Applier<'_> {
         }
         let joined = Bytes::from([present, value].concat());
         let expiry_ms = self.kept_expiry_ms(batch.target, &existing);
-        self.set(batch, key, &existing, expiry_ms, joined)?;
+        self.set(batch, key, &existing, ValueRecord::plain(batch.version, expiry_ms, joined))?;
         Ok(affected(1))
     }
 
@@ -364,11 +372,9 @@ impl Applier<'_> {
         batch: &mut RunningBatch,
         key: &Key,
         existing: &StoredValue,
-        expiry_ms: Option<u64>,
-        value: Bytes,
+        record: ValueRecord,
     ) -> Result<ValueRecord, Failure> {
-        self.check_room(batch, value.len())?;
-        let record = ValueRecord::plain(batch.version, expiry_ms, value);
+        self.check_room(batch, record.value.len())?;
         let store_key = batch.target.store_key(key);
         self.change(batch.target, store_key, existing.expiry_ms, NewValue::Put(&record), batch.version)?;
         Ok(record)

@@ -113,6 +113,7 @@ impl Applier<'_> {
         self.end_import(name)?;
         self.remove_history(name);
         self.put_functions(name, None);
+        self.put_policy(name, None);
         let version = self.take_version();
         self.note_bucket_change(name, RecentKind::Drop, version);
         self.machine.buckets_mut().remove(name);

@@ -57,7 +57,12 @@ impl Applier<'_> {
             self.check_history_room(&target, self.recorder.bytes)?;
             let version = self.version_of(&target).next();
             // Without a time to live, the key stays: the bucket's default does not apply.
-            let record = ValueRecord { version, expiry_ms: self.expiry_without_default_ms(ttl_ms), ..record };
+            let record = ValueRecord {
+                version,
+                expiry_ms: self.expiry_without_default_ms(ttl_ms),
+                has_client_ttl: Some(ttl_ms.is_some()),
+                ..record
+            };
             self.change(&target, target.store_key(key), existing.expiry_ms, NewValue::Put(&record), version)?;
         }
         Ok(Reply::Expire { applied, existed, version: self.version_of(&target) })

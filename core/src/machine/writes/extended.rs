@@ -29,6 +29,9 @@ tagged! {
         11: ChangeBackup(change),
         12: Replicate { token, step },
         13: LoggedRound(round),
+        14: ChangeAccess(change),
+        15: SetLimits(change),
+        16: Evict { step, bytes },
     }
 }
 

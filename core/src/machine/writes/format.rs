@@ -3,10 +3,13 @@
 use bytes::Bytes;
 
 use crate::codec::Codec;
+use crate::collection::write::Step as EditStep;
 use crate::limits::FORMER_VALUE_BYTES_MAX;
 use crate::machine::history::Step;
+use crate::machine::quotas::eviction::carries_ttl;
 use crate::machine::writes::batch_op::came_with_ranges;
 use crate::machine::writes::extent::Extent;
+use crate::operation::TransactionOp;
 use crate::operation::WriteId;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::typed::{Command, Write};
@@ -32,6 +35,18 @@ impl Command {
 }
 
 impl Write {
+    fn has_carried_ttl(&self) -> bool {
+        match self {
+            Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
+                let mut is_found = false;
+                transaction.visit_ops(&mut |op| is_found |= matches!(op, TransactionOp::Op(op) if carries_ttl(op)));
+                is_found
+            }
+            Write::Edits(edits) => edits.steps.iter().any(|step| matches!(step, EditStep::Op(op) if carries_ttl(op))),
+            _ => self.any_op(carries_ttl),
+        }
+    }
+
     fn format(&self) -> u16 {
         let of_size = match Extent::of(self) {
             extent if extent.is_large(self) => FORMAT_WITH_BOUNDS,
@@ -45,8 +60,15 @@ impl Write {
     /// default arm.
     fn format_of_kind(&self) -> u16 {
         match self {
+            _ if self.has_carried_ttl() => FORMAT_WITH_FORKS,
             Write::System(write) => write.format_needed(),
-            Write::ChangeBackup(_) | Write::Replicate { .. } | Write::LoggedRound(_) => FORMAT_WITH_FORKS,
+            Write::ChangeAccess(_)
+            | Write::SetLimits(_)
+            | Write::Evict { .. }
+            | Write::Keyspace(KeyspaceWrite::RevokeWithin { .. })
+            | Write::ChangeBackup(_)
+            | Write::Replicate { .. }
+            | Write::LoggedRound(_) => FORMAT_WITH_FORKS,
             Write::SetFunctions { .. } | Write::Protect { .. } | Write::SetBackup { .. } => FORMAT_WITH_BOUNDS,
             Write::Edits(_) | Write::Load { .. } => FORMAT_WITH_COLLECTIONS,
             Write::Keyspace(

@@ -9,14 +9,18 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
+use crate::codec::Codec;
 use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::operation::typed::Reply;
 use crate::placement::all_groups;
+use crate::system::Identity;
+use crate::system::access::{AccessChange, RecordName};
 use crate::system::{Members, SystemWrite};
 use crate::types::NodeId;
+use crate::types::Version;
 
 pub(super) fn encode(write: &SystemWrite, out: &mut CommandWriter) {
     out.encoded(write.encoded_len(), |out| write.encode(out));
@@ -62,7 +66,27 @@ impl Applier<'_> {
                 NodeId(0)
             }
         };
+        if let SystemWrite::CreateIdentity { identity: Identity { name, .. }, .. }
+        | SystemWrite::RevokeIdentity { name } = write
+            && members.identities().has_records()
+        {
+            self.store_record(&members, &RecordName::User(name.clone()));
+        }
         self.store_members(id, members)
+    }
+
+    /// The reply has only the version of the members, because these can be large.
+    pub(super) fn change_access(&mut self, change: &AccessChange) -> Outcome {
+        let mut members = self.copy_members()?;
+        let changed = members.change_access(change)?;
+        changed.iter().for_each(|name| self.store_record(&members, name));
+        let reply = Reply::Put { applied: !changed.is_empty(), version: Version(members.changes()), previous: None };
+        self.store_members(NodeId(0), members).and(Ok(reply))
+    }
+
+    fn store_record(&mut self, members: &Members, name: &RecordName) {
+        let key = [self.machine.generation().members(), name.to_bytes()].concat();
+        self.writes.insert(key.into(), members.identities().record(name).map(|record| record.to_bytes()));
     }
 
     pub(super) fn edit_members(&mut self, edit: impl FnOnce(&mut Members)) -> Outcome {
@@ -78,7 +102,7 @@ impl Applier<'_> {
     fn store_members(&mut self, id: NodeId, members: Members) -> Outcome {
         if self.machine.members.as_ref().is_some_and(|known| known.changes() != members.changes()) {
             self.machine.meta.version = self.next_version();
-            self.writes.insert(self.machine.generation().members(), Some(members.encode()));
+            self.writes.insert(self.machine.generation().members(), Some(members.encode_for_store()));
             self.machine.members = Some(Arc::new(members));
         }
         let members = self.machine.members.clone().unwrap_or_default();

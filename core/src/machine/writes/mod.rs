@@ -197,6 +197,9 @@ impl Command {
             | Write::Protect { .. }
             | Write::Replicate { .. }
             | Write::SetBackup { .. }
+            | Write::ChangeAccess(_)
+            | Write::SetLimits(_)
+            | Write::Evict { .. }
             | Write::ChangeBackup(_)) => {
                 extended::encode(write, out);
                 EXTENDED
@@ -287,7 +290,11 @@ impl Write {
             Write::LoggedRound(round) => round.validate(),
             Write::Load { parts, .. } => collections::validate_load(parts),
             Write::SetFunctions { functions, .. } => super::functions::validate(functions),
-            Write::Protect { .. } => Ok(()),
+            Write::Protect { .. } | Write::Evict { .. } => Ok(()),
+            Write::SetLimits(change) => {
+                bucket::validate_create(change.default_ttl_ms.flatten(), change.max_bytes.flatten())
+            }
+            Write::ChangeAccess(change) => change.validate(),
             Write::Replicate { token, step } => super::imports::validate(*token, step),
             Write::SetBackup { setting } => setting.validate(),
             Write::ChangeBackup(change) => change.validate(),
@@ -389,6 +396,7 @@ impl Applier<'_> {
         let name = &command.bucket;
         self.check_not_imported(command)?;
         self.check_unprotected(command)?;
+        self.machine.note_write(command);
         match &command.write {
             Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms } => {
                 self.create_bucket(name, *default_ttl_ms, *max_bytes, *if_not_exists, *created_ms)
@@ -438,6 +446,9 @@ impl Applier<'_> {
             Write::Replicate { token, step } => self.replicate(name, *token, step),
             Write::SetBackup { setting } => self.edit_members(|members| members.set_backup(setting)),
             Write::ChangeBackup(change) => self.edit_members(|members| members.change_backup(change)),
+            Write::ChangeAccess(change) => self.change_access(change),
+            Write::SetLimits(change) => self.set_limits(name, change),
+            Write::Evict { step, bytes } => self.evict(name, *step, *bytes),
         }
     }
 }

@@ -70,7 +70,10 @@ impl Applier<'_> {
         let version = if applied {
             self.check_history_room(&target, self.recorder.bytes)?;
             let version = self.version_of(&target).next();
-            let record = ValueRecord::plain(version, expiry_ms, value.clone());
+            let record = ValueRecord {
+                has_client_ttl: Some(ttl_ms.is_some()),
+                ..ValueRecord::plain(version, expiry_ms, value.clone())
+            };
             self.change(&target, target.store_key(key), existing.expiry_ms, NewValue::Put(&record), version)?;
             version
         } else {

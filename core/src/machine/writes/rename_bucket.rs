@@ -16,6 +16,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::typed::{Reply, Write};
 use crate::types::Version;
+use crate::wire::format::FORMAT_WITH_FORKS;
 
 const REPLACE: u8 = 1 << 5;
 
@@ -77,12 +78,18 @@ impl Applier<'_> {
         {
             return Err(Error::BucketExists(to.to_string()).into());
         }
-        if let Some(default) = replaced.filter(|_| is_default) {
-            // This bucket always exists, and has no options. It only gets other keys.
-            bucket = Bucket { emptied_version: Some(bucket.data_version()), ..default };
-            let data_versions: Vec<Version> = self.machine.data_versions(name, &bucket).collect();
-            data_versions.into_iter().for_each(|data_version| self.machine.sizes.forget(data_version));
+        let mut policy = self.put_policy(name, None);
+        if is_default && let Some(default) = replaced {
+            // This bucket always exists. It gets other keys, and keeps its limits unless a change has set the new ones.
+            let Bucket { default_ttl_ms, max_bytes, .. } = if policy.is_some() { bucket } else { default };
+            let had_default_ttl = bucket.default_ttl_ms.is_some() && self.format >= FORMAT_WITH_FORKS;
+            bucket = Bucket { emptied_version: Some(bucket.data_version()), default_ttl_ms, max_bytes, ..default };
+            policy = policy.or_else(|| self.machine.policy(to).cloned());
+            if had_default_ttl {
+                policy.get_or_insert_default().had_default_ttl = true;
+            }
         }
+        self.put_policy(to, policy);
         let version = self.take_version();
         self.writes.insert(self.machine.generation().bucket(name), None);
         self.machine.buckets_mut().remove(name);
@@ -100,6 +107,7 @@ impl Applier<'_> {
         if let Some(replaced) = replaced.filter(|_| !is_on(Mutation::ReplacedBucketStays)) {
             self.leave_to_purge(replaced.data_version());
         }
+        self.machine.count_bounded_buckets();
         self.note_bucket_change(name, RecentKind::Drop, version);
         // The changes of the new keys are known under the old name. So watchers learn that changes
         // are missing.

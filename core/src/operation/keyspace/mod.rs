@@ -19,6 +19,7 @@ use super::{Branch, Transaction};
 use crate::codec::{Variants, codec};
 #[cfg(doc)]
 use crate::error::Error;
+use crate::system::access::KeySet;
 use crate::types::{Term, Version};
 
 /// The version of a new keyspace.
@@ -71,6 +72,9 @@ pub enum KeyspaceWrite {
         /// The leases.
         ids: Vec<u64>,
     },
+    /// Like `Revoke`, but denied if the lease has a key outside of these.
+    #[doc(hidden)]
+    RevokeWithin { id: u64, keys: KeySet },
 }
 
 /// The reads of a keyspace.
@@ -228,6 +232,7 @@ codec! {
         4: Grant { id, ttl_ms },
         5: Revoke { id },
         6: Renew { ids },
+        7: RevokeWithin { id, keys },
     }
 }
 codec! {

@@ -188,6 +188,7 @@ impl Shard {
             Write::System(_)
             | Write::SetBackup { .. }
             | Write::ChangeBackup(_)
+            | Write::ChangeAccess(_)
             | Write::OpenSession
             | Write::SkipVersions { .. } => false,
             Write::RenameBucket { to, .. } => has_fence(to) || has_fence(&command.bucket),

@@ -6,14 +6,19 @@ use std::time::{Duration, SystemTime};
 use clap::{Args, Subcommand};
 use drey_client::Code;
 use drey_client::internal::Cause;
-use drey_client::proto::{CreateTokenRequest, Token};
-use drey_core::system::Grant;
+use drey_client::proto::{CreateTokenRequest, Token, TokenSecret};
+use drey_core::internal::access::KeyGrant;
 use drey_service::text::duration;
 use serde::Serialize;
 
+use crate::output::printable;
 use crate::{Context, Exit, Failure};
 
 const PASSWORD_FILE_BYTES_MAX: usize = 8 << 10;
+
+/// Explains users that were added through the API of etcd or Redis, on a cluster without tokens.
+pub(crate) const NOT_ENFORCED: &str =
+    "clients need no credentials until `drey token create NAME --admin` or `etcdctl auth enable`";
 
 /// The commands about tokens.
 #[derive(Debug, Subcommand)]
@@ -34,14 +39,18 @@ pub enum TokenCommand {
 pub struct CreateArgs {
     /// Who will use the token
     name: String,
-    /// What the token allows, such as `app-*:write` or `*:read`; can be given several times
+    /// What the token allows, such as `app-*:write` or `config/payments/*:read`; can be given several times
     ///
     /// Without a grant, it gives access only to the state of the cluster and its metrics.
     ///
     /// Before the colon is the name of a bucket, or a prefix of names followed by *.
+    /// A slash and a key, a prefix with * or a range FROM..TO can follow.
     /// `write` includes `read`, and `admin` includes both: it creates and drops buckets.
     #[arg(long = "grant", value_name = "BUCKETS:PERMISSION")]
-    grants: Vec<Grant>,
+    grants: Vec<KeyGrant>,
+    /// A role whose grants it has, too; can be given several times
+    #[arg(long = "role", value_name = "ROLE")]
+    roles: Vec<String>,
     /// Allow everything: all buckets, and changes of the cluster
     #[arg(long)]
     admin: bool,
@@ -81,6 +90,39 @@ struct TokenLine<'a> {
     created_ms: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     expires_ms: Option<u64>,
+    roles: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last_used_ms: Option<u64>,
+    secrets: Vec<SecretLine>,
+    disabled: bool,
+    commands: &'a [String],
+}
+
+#[derive(Serialize)]
+struct SecretLine {
+    created_ms: u64,
+    expires_ms: Option<u64>,
+    last_used_ms: Option<u64>,
+}
+
+impl<'a> From<&'a Token> for TokenLine<'a> {
+    fn from(token: &'a Token) -> TokenLine<'a> {
+        let secret =
+            |&TokenSecret { created_ms, expires_ms, last_used_ms }| SecretLine { created_ms, expires_ms, last_used_ms };
+        TokenLine {
+            name: &token.name,
+            grants: &token.grants,
+            admin: token.admin,
+            certificate: token.certificate,
+            created_ms: token.created_ms,
+            expires_ms: token.expires_ms,
+            roles: &token.roles,
+            last_used_ms: token.last_used_ms,
+            secrets: token.secrets.iter().map(secret).collect(),
+            disabled: token.disabled,
+            commands: &token.commands,
+        }
+    }
 }
 
 impl TokenCommand {
@@ -94,7 +136,7 @@ impl TokenCommand {
 }
 
 /// A password can have spaces, also at its ends, and only lacks the file's last line break.
-fn read_password(path: &Path) -> Result<String, Failure> {
+pub(super) fn read_password(path: &Path) -> Result<String, Failure> {
     let failed = |why: &str| {
         Failure::usage(&format!("cannot read a password from {}", path.display()), why, "drey token create --help")
     };
@@ -107,10 +149,11 @@ fn read_password(path: &Path) -> Result<String, Failure> {
 }
 
 async fn create(context: &mut Context, args: CreateArgs) -> Result<(), Failure> {
-    let CreateArgs { name, grants, admin, certificate, password_file, expires } = args;
+    let CreateArgs { name, grants, roles, admin, certificate, password_file, expires } = args;
     let password = password_file.as_deref().map(read_password).transpose()?;
     let grants = grants.iter().map(ToString::to_string).collect();
-    let request = CreateTokenRequest { name: name.clone(), grants, admin, certificate, ttl_ms: expires, password };
+    let request =
+        CreateTokenRequest { name: name.clone(), grants, admin, certificate, ttl_ms: expires, password, roles };
     let created = context.client.create_token(request).await;
     let what = format!("cannot create a token for {name}");
     let token = created.map_err(|error| {
@@ -122,55 +165,82 @@ async fn create(context: &mut Context, args: CreateArgs) -> Result<(), Failure> 
             code => context.suggest_for(code),
         })
     })?;
+    print_new(context, &name, token.as_deref(), &format!("a client's certificate with the name {name} is accepted now"))
+}
+
+pub(super) fn print_new(
+    context: &mut Context,
+    name: &str,
+    token: Option<&str>,
+    otherwise: &str,
+) -> Result<(), Failure> {
     if context.output.is_json_explicit() {
-        return Ok(context.output.json(&Created { name: &name, token: token.as_deref() })?);
+        return Ok(context.output.json(&Created { name, token })?);
     }
-    match token {
-        // The token is alone on stdout, so that the output can be redirected to a file.
-        Some(token) => context.output.line(&token)?,
-        None => context.output.line(&format!("a client's certificate with the name {name} is accepted now"))?,
-    }
-    Ok(())
+    // The token is alone on stdout, so that the output can be redirected to a file.
+    Ok(context.output.line(token.unwrap_or(otherwise))?)
 }
 
 async fn ls(context: &mut Context) -> Result<(), Failure> {
-    let listed = context.client.list_tokens().await;
-    let tokens =
+    let listed = context.client.list_access().await;
+    let listed =
         listed.map_err(|error| Failure::of_call("cannot list the tokens", &error, |code| context.suggest_for(code)))?;
+    print_all(context, &listed.tokens)?;
     if context.output.is_json() {
-        return Ok(tokens.iter().try_for_each(|token| {
-            let Token { name, grants, admin, certificate, created_ms, expires_ms } = token;
-            context.output.json(&TokenLine {
-                name,
-                grants,
-                admin: *admin,
-                certificate: *certificate,
-                created_ms: *created_ms,
-                expires_ms: *expires_ms,
-            })
-        })?);
+        return Ok(());
+    }
+    let revoked =
+        listed.revoked_certificates.iter().map(|it| format!("revoked certificate: {}", printable(it.as_bytes())));
+    Ok(revoked
+        .chain(listed.is_pending.then(|| NOT_ENFORCED.to_owned()))
+        .try_for_each(|line| context.output.line(&line))?)
+}
+
+pub(super) fn print_all(context: &mut Context, tokens: &[Token]) -> Result<(), Failure> {
+    if context.output.is_json() {
+        return Ok(tokens.iter().try_for_each(|token| context.output.json(&TokenLine::from(token)))?);
     }
     if tokens.is_empty() {
         return Ok(context.output.line("no tokens: everybody whom the nodes serve may use all buckets")?);
     }
-    let rows = tokens.iter().map(row).collect();
-    Ok(context.output.table(&["NAME", "PROOF", "EXPIRES", "ALLOWS"], &[], rows)?)
+    let rows = tokens.iter().flat_map(rows).collect();
+    Ok(context.output.table(&["NAME", "PROOF", "EXPIRES", "LAST USED", "ALLOWS"], &[], rows)?)
 }
 
-fn row(token: &Token) -> Vec<String> {
-    let proof = if token.certificate { "certificate" } else { "token" };
+/// Returns a row for the identity, and one for each of its older secrets.
+fn rows(token: &Token) -> Vec<Vec<String>> {
     let now_ms = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO).as_millis() as u64;
-    let expires = match token.expires_ms {
-        None => "never".to_owned(),
-        Some(expires_ms) if expires_ms <= now_ms => "expired".to_owned(),
-        Some(expires_ms) => format!("in {}", duration::format(expires_ms - now_ms)),
+    let row = |proof: &str, end_ms: Option<u64>, used_ms: Option<u64>| {
+        let expires = match end_ms.into_iter().chain(token.expires_ms).min() {
+            _ if token.disabled => "disabled".to_owned(),
+            None => "never".to_owned(),
+            Some(expires_ms) if expires_ms <= now_ms => "expired".to_owned(),
+            Some(expires_ms) => format!("in {}", duration::format(expires_ms - now_ms)),
+        };
+        let age = |used_ms| {
+            format!("{} ago", duration::format(now_ms.saturating_sub(used_ms).max(1).next_multiple_of(1_000)))
+        };
+        vec![token.name.clone(), proof.to_owned(), expires, used_ms.map_or("-".to_owned(), age), allows(token)]
     };
-    let allows = match (token.admin, &token.grants[..]) {
+    match &token.secrets[..] {
+        [] if token.certificate => vec![row("certificate", None, token.last_used_ms)],
+        [] | [_] => vec![row("token", None, token.last_used_ms)],
+        secrets => {
+            let proofs = std::iter::once("token").chain(std::iter::repeat("older token"));
+            proofs.zip(secrets.iter().rev()).map(|(proof, it)| row(proof, it.expires_ms, it.last_used_ms)).collect()
+        }
+    }
+}
+
+fn allows(token: &Token) -> String {
+    let mut parts = token.grants.clone();
+    parts.extend(token.roles.iter().map(|role| format!("role {role}")));
+    parts.extend((!token.commands.is_empty()).then(|| token.commands.join(" ")));
+    match (token.admin, parts.is_empty()) {
         (true, _) => "everything".to_owned(),
-        (false, []) => "status and metrics".to_owned(),
-        (false, grants) => grants.join(", "),
-    };
-    vec![token.name.clone(), proof.to_owned(), expires, allows]
+        (false, true) => "status and metrics".to_owned(),
+        (false, false) => parts.join(", "),
+    }
 }
 
 async fn revoke(context: &mut Context, args: &RevokeArgs) -> Result<(), Failure> {

@@ -7,6 +7,7 @@ mod export_rdb;
 pub(crate) mod folders;
 pub(crate) mod import;
 pub(crate) mod protect;
+pub(crate) mod update;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
@@ -136,6 +137,10 @@ struct BucketLine<'a> {
     #[serde(skip_serializing_if = "Option::is_none")]
     is_protected: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    evicts: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evicted_keys: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     importing: Option<ImportLine<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     created: Option<bool>,
@@ -164,6 +169,8 @@ impl<'a> From<&'a Bucket> for BucketLine<'a> {
             max_bytes: bucket.max_bytes,
             history: bucket.history.map(History::from),
             is_protected: bucket.is_protected.then_some(true),
+            evicts: bucket.evicts.then_some(true),
+            evicted_keys: bucket.evicts.then_some(bucket.evicted_keys),
             importing: bucket.importing.as_ref().map(|import| ImportLine {
                 source: &import.source,
                 idle_ms: import.idle_ms,
@@ -252,7 +259,7 @@ pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failur
             bucket.name.clone(),
             format!("{about}{}", bucket.keys_estimate),
             format!("{about}{}", format_bytes(bucket.bytes_estimate)),
-            bucket.max_bytes.map_or("-".to_owned(), format_bytes),
+            bucket.max_bytes.map_or("-".to_owned(), format_bytes) + if bucket.evicts { ", evicts" } else { "" },
             bucket.default_ttl_ms.map_or("-".to_owned(), duration::format),
             bucket.group.to_string(),
             bucket.history.map_or("-".to_owned(), |history| moment::format_keep(history.keep_ms)),

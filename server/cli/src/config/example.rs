@@ -124,6 +124,8 @@ fn example(setting: &Setting<'_>) -> String {
         "N" => vec!["4"],
         "PORT" => vec![if setting.key().starts_with("sentinel") { "26379" } else { "7000" }],
         "BYTES" => vec!["2GiB"],
+        "TIME" => vec!["15m"],
+        "BUCKETS[,BUCKETS]" => vec!["config,app-*"],
         other => vec![other],
     };
     let quoted = values.iter().map(|value| match value.parse::<u64>().is_ok() || setting.is_switch() {

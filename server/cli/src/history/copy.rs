@@ -29,7 +29,7 @@ Examples:
   drey copy monday users --prefix team/         Bring back those that are missing
   drey copy monday users alice --replace        Overwrite the present value
 
-A large collection has a temporary key, drey-copy-NUMBER, until it is complete.";
+A large collection has a temporary key, KEY.drey-copy-NUMBER, until it is complete.";
 
 #[derive(Debug, Args)]
 pub(crate) struct CopyArgs {

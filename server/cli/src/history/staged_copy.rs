@@ -4,6 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
 use drey_client::{Bucket, Error, ReadMode};
+use drey_core::limits::KEY_BYTES_MAX;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::buckets::import::Writer;
@@ -24,7 +25,9 @@ pub(super) struct StagedCopy {
 impl StagedCopy {
     pub(super) fn new(target: Bucket, key: Bytes) -> StagedCopy {
         // The name is random, so that two commands do not mix their parts.
-        let temporary_key = Bytes::from(format!("drey-copy-{:016x}", RandomState::new().hash_one(())));
+        let suffix = format!(".drey-copy-{:016x}", RandomState::new().hash_one(()));
+        // It begins like the key, so that a grant for a prefix covers both.
+        let temporary_key = [&key[..key.len().min(KEY_BYTES_MAX - suffix.len())], suffix.as_bytes()].concat().into();
         StagedCopy { target, key, temporary_key, ttl_ms: None }
     }
 

@@ -13,13 +13,13 @@ const FLAGS: &[(&[&str], &str, &str)] = &[
         "drey start --listen 0.0.0.0:2379 --advertise HOST:2379",
     ),
     (
-        &["peer-", "client-", "auto-tls", "self-signed-", "cipher-suites", "tls-min-version", "tls-max-version"],
+        &["peer-", "client-", "auto-tls", "self-signed-", "cipher-suites", "tls-max-version"],
         "--tls-cert and --tls-key serve clients and members with TLS 1.2 or 1.3, and --tls-ca requires their certificates",
         "drey cert --help",
     ),
     (
         &["auth-token", "bcrypt-cost"],
-        "an identity of drey has a token, and can have a password",
+        "an identity of drey has a token, and can have a password; --login-ttl limits the lifetime of logins",
         "drey token create --help",
     ),
     (

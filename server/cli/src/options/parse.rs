@@ -16,6 +16,7 @@ use crate::contexts::command::ContextCommand;
 use crate::contexts::{self, Given};
 use crate::history::HistoryCommand;
 use crate::live::load::LoadCommand;
+use crate::manage::ManageCommand;
 use crate::{BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs};
 use drey_service::internal::FINDING_KINDS;
 
@@ -49,9 +50,9 @@ pub fn command_groups(drey: &Command) -> Vec<(&'static str, Vec<String>)> {
     let mut groups = vec![
         ("Nodes", words(&["start", "demo", "config", "secret", "cert"])),
         ("Keys", [names::<KeyCommand>(), words(&["shell"])].concat()),
-        ("Buckets", [names::<BucketCommand>(), names::<CompareCommand>()].concat()),
+        ("Buckets", [names::<BucketCommand>(), words(&["update"]), names::<CompareCommand>()].concat()),
         ("History", names::<HistoryCommand>()),
-        ("Cluster", [names::<ClusterCommand>(), words(&["context", "bench"])].concat()),
+        ("Cluster", [names::<ClusterCommand>(), words(&["role", "context", "bench"])].concat()),
         ("Live", [names::<LiveCommand>(), names::<LoadCommand>()].concat()),
         ("Backups", words(&["backup", "snapshot"])),
         ("Files of a stopped node", words(&["check", "recover", "log"])),
@@ -126,7 +127,7 @@ pub(super) fn definition() -> Command {
     let wait = wait.help("With --can-stop, wait until the member can stop, however long that takes");
     let drey = Cli::command().arg(contexts::option()).subcommand(contexts::command::definition());
     let drey = CompareCommand::augment_subcommands(HistoryCommand::augment_subcommands(drey));
-    let drey = LoadCommand::augment_subcommands(drey);
+    let drey = ManageCommand::add_to(LoadCommand::augment_subcommands(drey));
     paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.args([check, strict, except, can_stop, wait])))
 }
 
@@ -140,6 +141,7 @@ enum Parsed {
     Context(CommonArgs, Given, ContextCommand),
     History(CommonArgs, Given, HistoryCommand),
     Compare(CommonArgs, Given, CompareCommand),
+    Manage(CommonArgs, Given, ManageCommand),
 }
 
 impl Parsed {
@@ -191,6 +193,10 @@ impl Parsed {
                 crate::context::run_with(&common, true, async |it| Box::pin(command.run(it)).await)
                     .map(|()| Err(Exit::Success))
             }
+            Parsed::Manage(mut common, given, command) => {
+                given.apply(&mut common)?;
+                crate::context::run_with(&common, false, async |it| command.run(it).await).map(|()| Err(Exit::Success))
+            }
             Parsed::Context(common, given, command) => command.run(common, given).map(|()| Err(Exit::Success)),
         }
     }
@@ -216,6 +222,9 @@ fn read(words: &[OsString]) -> Result<Parsed, Refusal> {
     let mut command = variables::prepare(command());
     let mut matches = matches(&mut command, words)?;
     let (given, common) = (Given::of(&matches), || CommonArgs::from_arg_matches(&matches).map_err(Refusal::Line));
+    if let Some(asked) = ManageCommand::find(&matches) {
+        return Ok(Parsed::Manage(common()?, given, asked.map_err(Refusal::Line)?));
+    }
     match matches.subcommand() {
         Some(("cluster", options)) if options.get_flag("check") || options.get_flag("strict") => {
             let accepted = options.get_many("except").into_iter().flatten().cloned();

@@ -7,11 +7,12 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use drey_core::internal::LEADER_PRIORITY_DEFAULT;
-use drey_service::internal::{EtcdLimits, SCRIPT_TIME_DEFAULT};
+use drey_service::internal::{AccessSettings, EtcdLimits, SCRIPT_TIME_DEFAULT};
 
 use super::address;
 use super::etcd_limits::{REQUEST_BYTES, TXN_OPS, parse_bytes, parse_ops};
 use super::failover::FailoverArgs;
+use super::security::{AUDIT_WRITES, LOGIN_TTL, TLS_MIN_VERSION, is_tls13, parse_buckets, parse_login_ttl};
 use super::start::{LEADER_PRIORITY, MAX_SCRIPT_TIME, METRICS_PORT, StartArgs, parse_script_time};
 use crate::config::Origin;
 
@@ -32,6 +33,10 @@ pub struct Settings {
     pub failover: FailoverArgs,
     /// Those that raise the limits of etcd's API.
     pub etcd_limits: EtcdLimits,
+    /// `--login-ttl` and `--audit-writes`.
+    pub access: AccessSettings,
+    /// `--tls-min-version`.
+    pub requires_tls13: bool,
 }
 
 impl From<StartArgs> for Settings {
@@ -56,6 +61,11 @@ impl From<StartArgs> for Settings {
                 txn_ops: args.value(TXN_OPS, parse_ops).unwrap_or(EtcdLimits::DEFAULT.txn_ops),
                 request_bytes: args.value(REQUEST_BYTES, parse_bytes).unwrap_or(EtcdLimits::DEFAULT.request_bytes),
             },
+            access: AccessSettings {
+                login_ttl_ms: args.value(LOGIN_TTL, parse_login_ttl),
+                audited: args.value(AUDIT_WRITES, parse_buckets).unwrap_or_default(),
+            },
+            requires_tls13: args.value(TLS_MIN_VERSION, is_tls13).unwrap_or(false),
             args,
         }
     }

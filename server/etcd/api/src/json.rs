@@ -78,7 +78,17 @@ macro_rules! enums {
     };
 }
 
-enums!(AlarmAction, AlarmType, CompareResult, CompareTarget, EventType, FilterType, SortOrder, SortTarget);
+enums!(
+    AlarmAction,
+    AlarmType,
+    CompareResult,
+    CompareTarget,
+    EventType,
+    FilterType,
+    PermissionType,
+    SortOrder,
+    SortTarget
+);
 
 fn from_base64(text: String) -> Option<Bytes> {
     let in_other_form = |_| {

@@ -11,6 +11,7 @@ mod messages {
 pub use alarm_request::AlarmAction;
 pub use compare::{CompareResult, CompareTarget};
 pub use event::EventType;
+pub use key_permission::PermissionType;
 pub use messages::*;
 pub use range_request::{SortOrder, SortTarget};
 pub use watch_create_request::FilterType;

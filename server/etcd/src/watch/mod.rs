@@ -197,14 +197,15 @@ impl WatchStream {
     async fn create(&mut self, request: WatchCreateRequest) -> Served<Result<i64, String>> {
         // Without a leader, a watch still begins, but may get events from before its creation.
         let is_known = request.start_revision == 0 && self.read_position(ReadMode::Linearizable).await.is_ok();
-        if !is_known && let Err(error) = self.read_position(ReadMode::Local).await {
+        let key = if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key.clone() };
+        let range = requests::range(key, request.range_end.clone())?;
+        let position = if is_known { Ok(()) } else { self.read_position(ReadMode::Local).await.map(drop) };
+        if let Err(error) = position.and_then(|()| self.context.keyspace().may_watch(&range)) {
             let is_denied = matches!(error, Error::PermissionDenied(_));
             let Failure(status) = error.into();
             let reason = format!("rpc error: code = {:?} desc = {}", status.code, status.message);
             return if is_denied { Ok(Err(reason)) } else { Err(Failure(status)) };
         }
-        let key = if request.key.is_empty() { Bytes::from_static(&[0]) } else { request.key.clone() };
-        let range = requests::range(key, request.range_end.clone())?;
         let from = match request.start_revision {
             ..0 => return Ok(Err(Failure::from(COMPACTED).0.message)),
             _ if range.start == range.end => return Ok(Err("mvcc: watcher range is empty".to_owned())),

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use rand::Rng;
 
-use super::properties::CATEGORIES;
+use super::categories::CATEGORIES;
 use super::scan::checked_pattern;
 use super::{Command, Invocation, NAME_BYTES_MAX, integer, invocation, is};
 use crate::refusal::{Refusal, repeat};
@@ -45,7 +45,7 @@ fn names(is_listed: impl Fn(&Command) -> bool) -> Value {
 }
 
 fn in_category(category: &[u8]) -> Value {
-    names(|command| command.categories().any(|own| is(category, own)))
+    names(|command| command.categories(&[]).any(|own| is(category, own)))
 }
 
 fn list(filter: &[Bytes]) -> Result<Value, Refusal> {

@@ -1,6 +1,7 @@
 //! Commands on keys that do not depend on their values.
 
 use bytes::Bytes;
+use drey_core::executor::internal::TaskView;
 use drey_core::internal::Entry;
 use drey_core::name::BucketName;
 use drey_core::operation::BatchOp;
@@ -96,6 +97,7 @@ fn rename(arguments: &[Bytes], view: &mut Overlay) -> Result<(), Stop> {
     if from != to && !view.rename_collection(&from, &to)? {
         view.delete(&from)?;
         view.put(&to, value, ttl_ms);
+        view.carry_ttl(&to);
     }
     Ok(())
 }
@@ -151,5 +153,6 @@ fn copy(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     } else if ttl_ms.is_some() {
         view.expire(&to, ttl_ms)?;
     }
+    view.carry_ttl(&to);
     Ok(Value::Integer(1))
 }

@@ -12,6 +12,7 @@
 //! - [`mod@invocation`] finds the command of a request;
 //! - [`docs`], [`properties`] and [`describe`] describe all commands, and [`unsupported`] the refused ones.
 
+pub(crate) mod categories;
 pub(crate) mod collections;
 pub(crate) mod cursors;
 pub(crate) mod describe;
@@ -55,7 +56,7 @@ pub(crate) use invocation::{Invocation, invocation};
 pub(crate) use keys::{CopyOptions, type_of};
 pub(crate) use options::{integer, is};
 pub(crate) use server::time;
-pub(crate) use unsupported::refuse_unknown;
+pub(crate) use unsupported::{is_unsupported, refuse_unknown};
 
 /// The most arguments of a command that is not about keys, or that can block.
 const SMALL_ARGUMENTS_MAX: usize = 16 << 10;
@@ -367,8 +368,12 @@ impl Command {
             Keys::AllButFirst => (1, arguments.len(), 1),
             Keys::AllButLast => (0, arguments.len() - 1, 1),
             Keys::Streams => {
-                let first =
-                    arguments.iter().position(|argument| is(argument, "STREAMS")).map_or(arguments.len(), |at| at + 1);
+                // A group or a consumer can be named STREAMS.
+                let mut at = 0;
+                while let Some(option) = arguments.get(at).filter(|option| !is(option, "STREAMS")) {
+                    at += if is(option, "GROUP") { 3 } else { 1 };
+                }
+                let first = arguments.len().min(at + 1);
                 (first, (arguments.len() - first) / 2, 1)
             }
         };

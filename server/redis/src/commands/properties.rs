@@ -4,28 +4,6 @@
 use super::{Action, Command, Keys};
 use crate::value::Value;
 
-/// The categories of Redis's ACLs that drey assigns.
-pub(crate) const CATEGORIES: [&str; 18] = [
-    "keyspace",
-    "read",
-    "write",
-    "set",
-    "sortedset",
-    "list",
-    "hash",
-    "string",
-    "bitmap",
-    "hyperloglog",
-    "geo",
-    "stream",
-    "pubsub",
-    "blocking",
-    "dangerous",
-    "connection",
-    "transaction",
-    "scripting",
-];
-
 /// Where some keys begin, and how to find them from there.
 enum KeySpec {
     /// From this position to the `last` one after it, or from the end if that is negative.
@@ -53,7 +31,7 @@ impl Command {
             Value::Integer(first),
             Value::Integer(last),
             Value::Integer(step),
-            Value::Set(self.categories().map(|category| Value::Status(format!("@{category}"))).collect()),
+            Value::Set(self.categories(&[]).map(|category| Value::Status(format!("@{category}"))).collect()),
             Value::Set(Vec::new()),
             Value::Set(specs.iter().map(|spec| spec.describe(self.key_flags(None))).collect()),
             Value::Set(Vec::new()),
@@ -65,7 +43,7 @@ impl Command {
             || matches!(self.name, "SCAN" | "KEYS" | "RANDOMKEY" | "DBSIZE" | "EVAL_RO" | "EVALSHA_RO" | "FCALL_RO")
     }
 
-    fn writes(&self) -> bool {
+    pub(super) fn writes(&self) -> bool {
         matches!(self.action, Action::Plan(_) | Action::Update(_))
             || matches!(self.name, "MOVE" | "FLUSHDB" | "FLUSHALL")
     }
@@ -82,25 +60,6 @@ impl Command {
             ("movablekeys", is_movable || self.name == "SORT_RO"),
         ];
         flags.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag)
-    }
-
-    pub(crate) fn categories(&self) -> impl Iterator<Item = &'static str> {
-        let of_group = match self.group() {
-            "sorted-set" => "sortedset",
-            "generic" => "keyspace",
-            "transactions" => "transaction",
-            "server" | "cluster" | "sentinel" if self.only_reads() || self.writes() => "keyspace",
-            "server" | "cluster" | "sentinel" => "connection",
-            group => group,
-        };
-        let categories = [
-            ("write", self.writes()),
-            ("read", self.only_reads() && !matches!(self.action, Action::Script)),
-            (of_group, true),
-            ("blocking", self.can_block()),
-            ("dangerous", matches!(self.name, "FLUSHDB" | "FLUSHALL" | "KEYS")),
-        ];
-        categories.into_iter().filter(|(_, is_set)| *is_set).map(|(category, _)| category)
     }
 
     /// Returns what the command may do to the key at this place among its keys, or to any of them.

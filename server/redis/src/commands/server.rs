@@ -123,7 +123,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "ACL",
         "subcommand [argument ...]",
         "6.0.0",
-        "Describes the caller and the commands: WHOAMI, CAT, GENPASS.",
+        "Manages users: SETUSER, GETUSER, DELUSER, LIST, USERS, DRYRUN, LOG, WHOAMI, CAT, GENPASS.",
     ),
     session("MOVE", "key bucket", "1.0.0", "Moves a string to another bucket, unless the key exists there.")
         .with_keys(Keys::First(1)),

@@ -5,7 +5,6 @@ use bytes::Bytes;
 use super::is;
 use crate::refusal::{Refusal, repeat};
 
-const TOKENS: &str = "`drey token` decides who may use which buckets";
 const BACKUPS: &str = "every write is on disk already, and `drey backup save` makes a backup";
 const MEMBERS: &str = "the nodes replicate and fail over by themselves: see `drey join` and `drey transfer`";
 const EXPORTS: &str = "use `drey export` and `drey import`";
@@ -14,8 +13,7 @@ const SETTINGS: &str = "the options of `drey start` are the settings, and `drey 
 
 /// Commands, or commands with a subcommand behind a bar.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("ACL|DELUSER ACL|DRYRUN ACL|GETUSER ACL|LIST ACL|LOAD ACL|SAVE ACL|SETUSER ACL|USERS", TOKENS),
-    ("ACL|LOG", "the node's log has each denial"),
+    ("ACL|LOAD ACL|SAVE", "the cluster stores each change of a user at once, and backups have them"),
     ("SAVE BGSAVE BGREWRITEAOF", BACKUPS),
     ("FAILOVER PSYNC REPLICAOF SLAVEOF", MEMBERS),
     ("MIGRATE RESTORE-ASKING SWAPDB", EXPORTS),
@@ -25,7 +23,7 @@ const UNSUPPORTED: &[(&str, &str)] = &[
     ("SCRIPT|DEBUG", "let the script return what you want to see"),
     ("CLIENT|PAUSE CLIENT|UNPAUSE", "a node that stops hands its clients over by itself"),
     ("MEMORY|DOCTOR MEMORY|MALLOC-STATS MEMORY|PURGE MEMORY|STATS", "`drey node` shows the memory"),
-    ("OBJECT|FREQ OBJECT|IDLETIME", "it evicts no keys, and so does not record their reads"),
+    ("OBJECT|FREQ OBJECT|IDLETIME", "it does not record the reads of keys"),
     ("MODULE|LOAD MODULE|LOADEX MODULE|UNLOAD", "it has no modules"),
     ("DEBUG PFDEBUG PFSELFTEST", "`drey check` verifies the files of a node"),
     ("SHUTDOWN", "send the process SIGTERM, or use `drey leave`"),
@@ -60,4 +58,9 @@ pub(crate) fn refuse_unknown(name: &[u8], arguments: &[Bytes]) -> Refusal {
         return Refusal::error(format_args!("unknown command '{}': drey does not support modules", repeat(name)));
     }
     find(name, arguments).unwrap_or_else(|| Refusal::unknown_command(name, arguments))
+}
+
+/// Returns whether Redis has a command of this name, which drey lacks.
+pub(crate) fn is_unsupported(name: &[u8]) -> bool {
+    find(name, &[]).is_some()
 }

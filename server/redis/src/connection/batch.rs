@@ -9,11 +9,13 @@
 //! two parts.
 
 use bytes::Bytes;
+use drey_core::internal::access::Buckets;
 use drey_core::internal::{Command as CoreCommand, Entry, Reply, Write};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Condition, OpResult, ReadMode, WriteId};
 use drey_core::{Error, Version};
+use drey_service::Backend;
 use drey_service::internal::{kv, wrong_reply};
 use drey_service::{Call, buckets};
 
@@ -40,6 +42,8 @@ pub(crate) struct Batch<'a> {
     pub watched: Option<&'a [(Key, Version)]>,
     /// None if the elements of its pops never go back.
     pub unsent_pops: Option<&'a UnsentPops>,
+    /// Whether it is the first transaction after a pop, in which workers note their jobs.
+    pub follows_pop: bool,
 }
 
 impl Batch<'_> {
@@ -113,14 +117,18 @@ pub(super) async fn in_bucket<T>(
 async fn try_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error> {
     let (invocations, watched) = (batch.invocations, batch.watched.unwrap_or_default());
     let only_reads = invocations.iter().all(|invocation| matches!(invocation.command.action, Action::Read(_)));
-    if only_reads && watched.is_empty() {
+    if call.restrictions(batch.bucket).is_some_and(|rights| rights.write != rights.read_and_write) {
+        // The other paths would read keys in the name of a client that may only write them.
+    } else if only_reads && watched.is_empty() {
         if let Some(replies) = read(call, batch).await? {
             return Ok(Some(replies));
         }
     } else if let Some(program) = operations::program_of(call, batch) {
-        let replies = operations::execute(call, batch, program).await?;
-        if !replies.is_empty() {
-            return Ok(Some(replies));
+        match operations::execute(call, batch, program).await {
+            // The first operation was refused, and only its command knows the reply or the exceptions for workers.
+            Ok(replies) if replies.is_empty() => {}
+            Err(error) if matches!(error.plain(), Error::QuotaExceeded(_)) => {}
+            replies => return replies.map(Some),
         }
     } else if let Some(planned) = plan(batch) {
         match write(call, batch, planned).await {
@@ -135,6 +143,13 @@ async fn try_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Valu
 
 pub(crate) async fn create(call: &Call, bucket: &BucketName) -> Result<(), Error> {
     let options = buckets::BucketOptions { if_not_exists: true, ..buckets::BucketOptions::default() };
+    // In Redis, all databases exist, so its users need no permission to create them.
+    if call
+        .privileges()
+        .is_some_and(|it| it.grants_in(bucket.as_str()).any(|grant| grant.buckets == Buckets::Databases))
+    {
+        return buckets::create(call.backend().node()?, bucket.as_bytes().clone(), None, options).await.map(drop);
+    }
     buckets::create(call, bucket.as_bytes().clone(), None, options).await.map(drop)
 }
 

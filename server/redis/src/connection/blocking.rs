@@ -15,6 +15,7 @@ use drey_core::Error;
 use drey_core::executor::Waiter;
 use drey_io::mailbox::{self, Reply};
 use drey_io::runtime;
+use drey_service::Backend;
 use drey_service::budgets::{Held, Resource};
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use futures_lite::FutureExt;
@@ -194,7 +195,10 @@ impl Drop for Blocked<'_> {
         if self.wait.is_some() {
             // An empty program ends the wait. If it is lost, the executor soon forgets the client.
             let (call, bucket, waiter) = (self.call.new_part(Waiter::POLL_MS), self.batch.bucket.clone(), self.waiter);
-            runtime::spawn(async move { drop(call.execute(&bucket, None, Bytes::new(), Some(waiter)).await) });
+            runtime::spawn(async move {
+                let send = |task, timeout_ms| call.backend().execute(task, timeout_ms);
+                drop(call.execute_with(&bucket, None, Bytes::new(), Some(waiter), send).await);
+            });
         }
     }
 }

@@ -15,7 +15,9 @@ use drey_service::Call;
 use drey_service::internal::records::{LIMIT_MAX, ServedCall, SlowCall, Visible};
 
 use super::output::Connection;
+use crate::access;
 use crate::commands::integer;
+use crate::commands::{Command, Invocation};
 use crate::databases::database_of;
 use crate::extension::{ask, question};
 use crate::questions::{Answer, Position, Question, Topic};
@@ -131,6 +133,10 @@ impl Monitor {
     }
 
     async fn poll(&mut self, call: &Call) -> Result<Vec<SlowCall>, Error> {
+        if let Some((rights, command)) = call.restrictions(&BucketName::DEFAULT).zip(Command::find(b"MONITOR")) {
+            let checked = access::check(&rights, Invocation { command, arguments: &[] });
+            checked.map_err(|denial| Error::PermissionDenied(access::explain(&denial, false)))?;
+        }
         let (visible, positions) = (Visible::to(call)?.names(), self.positions.clone());
         let Answer { mut calls, mut positions, .. } =
             ask(call, Question { visible, positions, ..question(call, Topic::LatestCalls) }).await?;

@@ -2,8 +2,12 @@
 
 use std::fmt::Write;
 
+use drey_core::name::BucketName;
+use drey_core::operation::ReadMode;
 use drey_io::NodeStatus;
+use drey_service::Backend;
 use drey_service::internal::counts::{self, KeyCount};
+use drey_service::internal::quotas;
 use drey_service::pattern::Pattern;
 use drey_service::{Call, TimeSlice, buckets, status};
 
@@ -16,7 +20,12 @@ use crate::refusal::Refusal;
 use crate::value::Value;
 
 /// `INFO`, with all sections or the named ones.
-pub(crate) async fn info(call: &Call, mode: Mode, sections: &[bytes::Bytes]) -> Result<Value, Refusal> {
+pub(crate) async fn info(
+    call: &Call,
+    mode: Mode,
+    bucket: &BucketName,
+    sections: &[bytes::Bytes],
+) -> Result<Value, Refusal> {
     let wants = |name: &str| {
         let all = ["all", "everything", "default"];
         sections.is_empty()
@@ -25,8 +34,9 @@ pub(crate) async fn info(call: &Call, mode: Mode, sections: &[bytes::Bytes]) -> 
     let node = status::status(call).await?;
     // Only the numbers of keys need a quorum.
     let keyspace = if wants("keyspace") { keyspace(call).await } else { Vec::new() };
+    let policy = if wants("memory") { eviction_policy(call, bucket).await } else { "" };
     let mut text = String::new();
-    for (name, fields) in describe(&node, mode, NodeState::of(call.backend()).clients.counts(), keyspace) {
+    for (name, fields) in describe(&node, mode, policy, NodeState::of(call.backend()).clients.counts(), keyspace) {
         if wants(name) {
             // Writing to a string does not fail.
             let _ = write!(text, "{}# {name}\r\n", if text.is_empty() { "" } else { "\r\n" });
@@ -58,7 +68,13 @@ async fn keyspace(call: &Call) -> Vec<(String, String)> {
 
 type Section = (&'static str, Vec<(String, String)>);
 
-fn describe(node: &NodeStatus, mode: Mode, counts: Counts, keyspace: Vec<(String, String)>) -> Vec<Section> {
+fn describe(
+    node: &NodeStatus,
+    mode: Mode,
+    policy: &str,
+    counts: Counts,
+    keyspace: Vec<(String, String)>,
+) -> Vec<Section> {
     let section = |name, fields: &[(&str, &dyn std::fmt::Display)]| {
         (name, fields.iter().map(|(field, value)| ((*field).to_owned(), value.to_string())).collect())
     };
@@ -101,7 +117,7 @@ fn describe(node: &NodeStatus, mode: Mode, counts: Counts, keyspace: Vec<(String
                 ("used_memory_human", &memory_human),
                 ("used_memory_rss", &memory),
                 ("maxmemory", &0),
-                ("maxmemory_policy", &"noeviction"),
+                ("maxmemory_policy", &policy),
             ],
         ),
         section(
@@ -155,8 +171,19 @@ const SETTINGS: &[(&str, &str)] = &[
 /// The maximum length of a pattern for the names of settings.
 const PATTERN_BYTES_MAX: usize = 1 << 10;
 
+/// Returns the name that Redis has for the policy of a bucket, as this node knows it.
+pub(crate) async fn eviction_policy(call: &Call, bucket: &BucketName) -> &'static str {
+    let policies = async { quotas::among(call.backend().node()?, ReadMode::Local, [bucket]).await };
+    let may_know = call.privileges().is_none_or(|privileges| privileges.uses(bucket.as_str()));
+    if may_know && policies.await.is_ok_and(|found| found.values().any(|it| it.evicts)) {
+        "volatile-ttl"
+    } else {
+        "noeviction"
+    }
+}
+
 /// `CONFIG GET`.
-pub(crate) async fn settings(mode: Mode, patterns: &[bytes::Bytes]) -> Result<Value, Refusal> {
+pub(crate) async fn settings(mode: Mode, policy: &'static str, patterns: &[bytes::Bytes]) -> Result<Value, Refusal> {
     if patterns.iter().any(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
         return Err(Refusal::limit(format_args!("a pattern for settings may have {PATTERN_BYTES_MAX} bytes")));
     }
@@ -170,7 +197,11 @@ pub(crate) async fn settings(mode: Mode, patterns: &[bytes::Bytes]) -> Result<Va
         slice.yield_if_used().await;
     }
     let wanted = SETTINGS.iter().zip(is_wanted).filter(|(_, is_wanted)| *is_wanted);
-    let value_of = |name, value| if name == CLUSTER && mode == Mode::Cluster { "yes" } else { value };
+    let value_of = |name, value| match name {
+        CLUSTER if mode == Mode::Cluster => "yes",
+        "maxmemory-policy" => policy,
+        _ => value,
+    };
     Ok(Value::fields(wanted.map(|(&(name, value), _)| (name, Value::text(value_of(name, value))))))
 }
 

@@ -14,6 +14,7 @@
 //! - [`topology`] tells clients which node to use;
 //! - [`clients`], [`calls`] and [`info`] have the information for Redis tools, and [`sent`] describes commands.
 
+mod acl;
 mod batch;
 mod blocking;
 pub(crate) mod calls;
@@ -111,6 +112,7 @@ async fn serve_client(
     // A client that reads late waits for itself, before its replies lack memory.
     let queue_bytes_max = client.limits().client_reply_bytes.max().min(client.limits().reply_bytes.max() / 2);
     let connection = Connection::new(backend.clone(), stream, queue_bytes_max as usize);
+    caller.set_checks_commands();
     let call = Call::new(backend, client, caller, drey_service::Protocol::Redis);
     let has_waited = Cell::new(false);
     let mut serving = pin!(serve_requests(&call, &connection, &has_waited));

@@ -5,6 +5,7 @@ use drey_core::Error;
 use drey_core::collection::internal::{Answer, ITEMS_MAX, Operation, Origin, POPPED_BYTES_MAX, ProgramBuilder};
 use drey_core::executor::Task;
 use drey_core::system::Permission;
+use drey_service::internal::AuditedWrite;
 use drey_service::internal::programs::{Line, Pop, Program, Reply, Report};
 use drey_service::{Backend, Call};
 
@@ -35,6 +36,7 @@ pub(super) fn program_of(call: &Call, batch: Batch<'_>) -> Option<Bytes> {
     let limits = call.client().limits();
     let is_allowed = limits.call_request_bytes.max() >= WRITTEN_BYTES_MAX
         && limits.call_reply_bytes.max() >= POPPED_BYTES_MAX as u64
+        && !AuditedWrite::is_wanted(call, batch.bucket)
         && [Permission::Read, Permission::Write].into_iter().all(|needed| call.may(needed, batch.bucket).is_ok());
     is_allowed.then(|| program.finish())
 }

@@ -65,7 +65,7 @@ impl Commands for Sent<'_> {
 }
 
 fn shown_arguments(Invocation { command, arguments }: Invocation<'_>) -> Vec<String> {
-    if matches!(command.name, "AUTH" | "HELLO") {
+    if matches!(command.name, "AUTH" | "HELLO" | "ACL") {
         return Vec::new();
     }
     let shows_all = (command.only_reads() && !matches!(command.action, Action::Script))

@@ -12,6 +12,7 @@ use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::system::Permission;
 use drey_io::Extension;
+use drey_service::internal::AuditedWrite;
 use drey_service::internal::reserve_oversized;
 use drey_service::internal::{USUAL_BYTES_MAX, script_time_limit};
 use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
@@ -47,6 +48,8 @@ pub(super) struct Encoded {
     /// For the list of calls.
     first_key: Option<Key>,
     uses_bucket: bool,
+    /// The declared keys of its writes, if the audit log needs them.
+    audited_keys: Vec<Bytes>,
     /// How many replies it can get.
     replies: RangeInclusive<usize>,
 }
@@ -90,7 +93,12 @@ pub(crate) async fn attempt(
 
 /// Returns the program of a batch, and the sources of its scripts.
 async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>), Error> {
-    let denial = |permission| call.may(permission, batch.bucket).err().map(|error| Refusal::from(error).to_string());
+    let rights = call.restrictions(batch.bucket);
+    let denial = |permission| match &rights {
+        // The interpreter checks each key.
+        Some(rights) if rights.has_keys() => None,
+        _ => call.may(permission, batch.bucket).err().map(|error| Refusal::from(error).to_string()),
+    };
     let watched = batch.watched.unwrap_or_default().iter();
     let mut sources = Vec::new();
     let lines = batch.invocations.iter().map(|invocation| line_of(call, batch, invocation, &mut sources));
@@ -101,6 +109,9 @@ async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>),
         is_resp3: batch.protocol == Protocol::Resp3,
         read_denial: denial(Permission::Read),
         write_denial: denial(Permission::Write),
+        rights: rights.as_ref().map(|rights| rights.encode()),
+        lists_writes: AuditedWrite::is_wanted(call, batch.bucket),
+        follows_pop: batch.follows_pop,
         reply_bytes_max: call.reserve_task_reply(expected_reply_bytes(call, batch)).await?,
         script_time_limit_ms: Some(script_time_limit(call.client()).as_millis() as u64),
         write_bytes_max: Some(call.client().limits().call_request_bytes.max())
@@ -155,7 +166,9 @@ impl Encoded {
             Box::pin(reserve_oversized(call, Cost { bytes: program.encoded_len(), items: count, ..Cost::default() }))
                 .await?;
         }
+        let audited = batch.invocations.iter().filter(|one| program.lists_writes && one.command.is_write());
         Ok(Encoded {
+            audited_keys: audited.flat_map(|one| one.command.keys(one.arguments)).cloned().collect(),
             program: program.encode_to_vec().into(),
             sources,
             reply_bytes_max: program.reply_bytes_max,
@@ -195,10 +208,13 @@ impl Encoded {
         unsent_pops: Option<&UnsentPops>,
     ) -> Result<Report, Error> {
         let report = loop {
-            let report = match unsent_pops {
-                Some(unsent_pops) if self.uses_bucket => self.send_pops(call, bucket, waiter, unsent_pops).await?,
-                _ => self.send(call, bucket, waiter).await?,
+            let audited = AuditedWrite::of_task(call, bucket, self.audited_keys.iter());
+            let sent = match unsent_pops {
+                Some(unsent_pops) if self.uses_bucket => self.send_pops(call, bucket, waiter, unsent_pops).await,
+                _ => self.send(call, bucket, waiter).await,
             };
+            audited.into_iter().for_each(|it| it.end_task(sent.as_ref().map(|report| &report.written_keys[..])));
+            let report = sent?;
             let mut changes = Program::default();
             if report.lacks_source && !self.sources.is_empty() {
                 changes.sources = std::mem::take(&mut self.sources);
@@ -217,6 +233,7 @@ impl Encoded {
             // In protobuf, a later field replaces an earlier one.
             self.program = [&self.program, &changes.encode_to_vec()[..]].concat().into();
         };
+        report.denial.iter().for_each(|denial| super::acl::record(call, (**denial).clone(), "lua"));
         if report.was_denied {
             // The replies have the error already. This adds it to the audit log.
             let _ = call.require(Permission::Write, bucket, "txn");
@@ -243,7 +260,8 @@ impl Encoded {
 
     async fn send(&self, call: &Call, bucket: &BucketName, waiter: Option<Waiter>) -> Result<Report, Error> {
         let report = if self.uses_bucket {
-            call.execute(bucket, self.first_key.clone(), self.program.clone(), waiter).await?
+            let send = |task, timeout_ms| call.backend().execute(task, timeout_ms);
+            call.execute_with(bucket, self.first_key.clone(), self.program.clone(), waiter, send).await?
         } else {
             // The client may run scripts without keys, but must not hold up this bucket.
             let task = Task::new(bucket.clone(), call.owner(), self.program.clone());

@@ -68,8 +68,8 @@ impl Transaction {
             "FUNCTION",
             "MOVE",
         ];
-        let has_effects_at_once =
-            command.name == "CLIENT" && ["KILL", "UNBLOCK", "REPLY"].iter().any(|name| is(&arguments[0], name));
+        let has_effects_at_once = matches!(command.name, "CLIENT" | "ACL")
+            && ["KILL", "UNBLOCK", "REPLY", "SETUSER", "DELUSER"].iter().any(|name| is(&arguments[0], name));
         if NOT_ALLOWED.contains(&command.name) || has_effects_at_once || subscriptions::is_about(command) {
             let name = command.name;
             return Err(Refusal::error(format_args!(

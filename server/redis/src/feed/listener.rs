@@ -4,8 +4,10 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use drey_core::internal::access::BucketRights;
 use drey_core::name::BucketName;
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
@@ -30,6 +32,8 @@ pub(crate) struct Listener {
     number: u64,
     /// Each with the first version that is news for the client.
     topics: BTreeMap<Topic, Version>,
+    /// The rights by which its events were last filtered.
+    rights: Option<Arc<BucketRights>>,
     watching: Watching,
     _permit: Permit,
 }
@@ -43,7 +47,15 @@ impl Listener {
         let number = feed.borrow().last_listener;
         feed.borrow_mut().inboxes.insert(number, Inbox::default());
         let watching = call.backend().metrics().watch();
-        Ok(Listener { bucket, feed, number, topics: BTreeMap::new(), watching, _permit: permit })
+        Ok(Listener {
+            rights: call.restrictions(&bucket),
+            bucket,
+            feed,
+            number,
+            topics: BTreeMap::new(),
+            watching,
+            _permit: permit,
+        })
     }
 
     /// Adds a topic. One that it has keeps its earlier version.
@@ -83,7 +95,9 @@ impl Listener {
         let inbox = inboxes.get_mut(&self.number).expect("each listener has an inbox");
         let mut backlog = shared.backlog.borrow_mut();
         if std::mem::take(&mut inbox.must_authorize) || !inbox.batches.is_empty() {
-            call.require(Permission::Read, &self.bucket, "watch")?;
+            call.require_or(Permission::Read, &self.bucket, "watch", |rights| !rights.read.is_empty())?;
+            // A client must forget the keys whose changes it no longer hears of.
+            inbox.has_gap |= std::mem::replace(&mut self.rights, call.restrictions(&self.bucket)) != self.rights;
         }
         inbox.skip_lost(&backlog);
         if std::mem::take(&mut inbox.has_gap) {
@@ -99,11 +113,15 @@ impl Listener {
             bytes += event.bytes();
             bytes - event.bytes() < TAKEN_BYTES
         };
-        let events: Vec<Event> = all[inbox.taken..].iter().take_while(fits).cloned().collect();
+        let mut events: Vec<Event> = all[inbox.taken..].iter().take_while(fits).cloned().collect();
         inbox.taken += events.len();
         if inbox.taken == all.len() {
             inbox.taken = 0;
             inbox.batches.pop_front().into_iter().for_each(|batch| backlog.release(batch));
+        }
+        if let Some(rights) = &self.rights {
+            // An event without a key concerns all keys.
+            events.retain(|event| event.key.is_empty() || rights.read.contains(&event.key));
         }
         self.watching.changed(events.len());
         Poll::Ready(Ok(Followed::Events(events)))

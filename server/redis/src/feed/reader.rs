@@ -60,7 +60,8 @@ impl Start {
 /// Returns the place in the changes of a bucket at which a subscription begins: after all writes
 /// that were acknowledged before.
 pub(crate) async fn present(call: &Call, bucket: &BucketName, with_previous: bool) -> Result<Start, Error> {
-    match watch(call, bucket.clone(), Watch { with_previous, ..Watch::default() }).await {
+    let range = call.restrictions(bucket).and_then(|rights| rights.read.ranges().first().cloned()).unwrap_or_default();
+    match watch(call, bucket.clone(), Watch { range, with_previous, ..Watch::default() }).await {
         Ok(((changes, _), _)) => Ok(Start::At(changes.next)),
         Err(error) if is_unwritten(bucket, &error) => Ok(Start::WhenCreated),
         Err(error) => Err(error),

@@ -15,11 +15,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use drey_core::internal::access::Privileges;
 use drey_core::internal::small_limits::REPLY_BYTES_MAX;
 use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
-use drey_core::system::{Grant, Permission};
 use drey_io::mailbox::{Mailbox, mailbox};
 use drey_service::budgets::Held;
 use drey_service::pattern::{CompiledPattern, Pattern};
@@ -54,7 +54,7 @@ pub(crate) struct Hub(Arc<Mutex<BTreeMap<Owner, Audience>>>);
 
 /// The subscribers with one identity.
 struct Audience {
-    grants: Vec<Grant>,
+    privileges: Option<Arc<Privileges>>,
     /// Counts the messages that wait for them.
     message_memory: Held,
     /// By their [`Space`].
@@ -121,14 +121,14 @@ impl Subscriber {
         &mut self,
         entries: Vec<(Subscription, Entry)>,
         owner: Owner,
-        grants: Vec<Grant>,
+        privileges: Option<Arc<Privileges>>,
         message_memory: Held,
     ) -> Result<(), Refusal> {
         let mut hub = self.hub.audiences();
         let mut audience = match hub.remove(&owner) {
-            Some(known) => Audience { grants, message_memory, ..known },
+            Some(known) => Audience { privileges, message_memory, ..known },
             None => Audience {
-                grants,
+                privileges,
                 message_memory,
                 channels: Default::default(),
                 patterns: Patterns::default(),
@@ -231,8 +231,11 @@ impl Audience {
 
 /// Returns the audiences that may read a bucket.
 fn reading<'a>(hub: &'a BTreeMap<Owner, Audience>, bucket: &'a BucketName) -> impl Iterator<Item = &'a Audience> {
-    let allows = |grant: &Grant| grant.allows(Permission::Read, bucket.as_str());
-    hub.values().filter(move |audience| audience.grants.iter().any(allows))
+    let allows = |privileges: &Privileges| match &privileges.user.channels {
+        Some(channels) => channels.buckets.contains(bucket.as_str()),
+        None => privileges.uses(bucket.as_str()),
+    };
+    hub.values().filter(move |audience| audience.privileges.as_deref().is_none_or(allows))
 }
 
 pub(crate) fn check_channel(channel: &[u8]) -> Result<(), Refusal> {

@@ -1,19 +1,22 @@
 //! Runs single commands for a program or a script, with the permissions of its client.
 
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_core::Version;
 use drey_core::executor::Overlay;
 use drey_core::executor::internal::TaskView;
+use drey_core::internal::access::BucketRights;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::system::Permission;
+use drey_core::{Error, Version};
 use drey_service::internal::SCRIPT_TIME_DEFAULT;
+use drey_service::internal::programs::Denial;
 
 use super::time_limit;
-use crate::commands::{Command, Stop, key};
+use crate::access;
+use crate::commands::{Command, Invocation, Stop, key};
 use crate::hub::Hub;
 use crate::lookups;
 use crate::refusal::Refusal;
@@ -36,6 +39,9 @@ pub(crate) struct Context {
     pub(super) read_denial: Option<String>,
     pub(super) write_denial: Option<String>,
     pub(super) was_denied: bool,
+    /// The rights of a restricted client, and what they have last denied to a script.
+    pub(super) rights: Option<Arc<BucketRights>>,
+    pub(super) denial: Option<Box<Denial>>,
 }
 
 /// Fails if a command, a transaction or a script holds too much.
@@ -67,11 +73,38 @@ impl Default for Context {
             read_denial: None,
             write_denial: None,
             was_denied: false,
+            rights: None,
+            denial: None,
         }
     }
 }
 
+/// Returns whether a command belongs to the bookkeeping of Celery's workers. They note their jobs and queues on other
+/// connections than those of their pops, and exit if that fails.
+fn is_bookkeeping(command: &Command, arguments: &[Bytes]) -> bool {
+    match command.name {
+        "ZADD" => arguments[0].ends_with(b"unacked_index"),
+        "SADD" => memchr::memmem::find(&arguments[0], b"_kombu.binding.").is_some(),
+        "SET" => arguments[0].ends_with(b"unacked_mutex"),
+        _ => false,
+    }
+}
+
+/// Fails if the last command has used a key beyond the client's rights. No script can catch this error.
+pub(super) fn check_trespass(view: &mut Overlay) -> Result<(), Refusal> {
+    if view.take_trespass() {
+        Err(Error::PermissionDenied("No permissions to access a key".into()).into())
+    } else {
+        Ok(())
+    }
+}
+
 impl Context {
+    /// Checks a command of a restricted client.
+    pub(super) fn check(&self, command: &'static Command, arguments: &[Bytes]) -> Result<(), Box<Denial>> {
+        self.rights.as_ref().map_or(Ok(()), |rights| access::check(rights, Invocation { command, arguments }))
+    }
+
     pub(crate) fn require(&mut self, permission: Permission) -> Result<(), Refusal> {
         let denial = if permission == Permission::Read { &self.read_denial } else { &self.write_denial };
         self.was_denied |= denial.is_some();
@@ -94,7 +127,7 @@ impl Context {
         view.begin_command(time_limit::check);
         let reply = command.run(arguments, view);
         if view.writes() != writes {
-            self.begins_by_taking.get_or_insert_with(|| command.takes());
+            self.begins_by_taking.get_or_insert_with(|| command.takes() || is_bookkeeping(command, arguments));
             check_memory(view.held_bytes())?;
             if let Some(max) = self.write_bytes_max.filter(|max| view.pending_bytes() > self.earlier_bytes + max) {
                 return Err(Refusal::limit(format_args!(

@@ -26,12 +26,14 @@ use bytes::{Bytes, BytesMut};
 use drey_core::executor::internal::TaskView;
 use drey_core::executor::overlay::Writes;
 use drey_core::executor::{Outcome, Overlay, Task};
+use drey_core::internal::access::BucketRights;
 use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::Key;
 use drey_core::{Error, Version};
 use drey_service::collections::Kind;
 use prost::Message;
 
+use crate::access;
 use crate::commands::{Action, Command, Stop, Wait, key};
 use crate::hub::Hub;
 use crate::refusal::Refusal;
@@ -74,8 +76,13 @@ pub(crate) fn interpret(task: &Task, view: &mut Overlay, hub: &Hub) -> Outcome {
         write_bytes_max: program.write_bytes_max.map(|max| max as usize),
         read_denial: program.read_denial.take(),
         write_denial: program.write_denial.take(),
+        begins_by_taking: program.follows_pop.then_some(true),
         ..Context::default()
     };
+    if let Some(encoded) = program.rights.take() {
+        let Some(rights) = BucketRights::decode(encoded) else { return Outcome::Unsupported };
+        view.confine(context.rights.insert(rights.into()).clone());
+    }
     context.write_bytes_max.into_iter().for_each(|max| view.limit_edits(max));
     let began = Instant::now();
     match run(&program, &commands, &sources, &mut context, view, began) {
@@ -108,7 +115,7 @@ fn supported(line: &Line) -> Option<&'static Command> {
 /// can stand for megabytes.
 fn run(
     program: &Program,
-    commands: &[&Command],
+    commands: &[&'static Command],
     sources: &Sources,
     context: &mut Context,
     view: &mut Overlay,
@@ -184,19 +191,30 @@ fn run(
         view.mark_as_worker();
     }
     let is_at_limit = limits_met > 0 && limits_met == replies.len();
-    let report = Report { replies, was_denied: context.was_denied, ..Report::default() };
+    let written_keys = if program.lists_writes { view.written_keys() } else { Vec::new() };
+    let report = Report {
+        replies,
+        written_keys,
+        denial: context.denial.take(),
+        was_denied: context.was_denied,
+        ..Report::default()
+    };
     Ok(if is_at_limit { Ending::AtLimit(report) } else { Ending::Done(report) })
 }
 
 /// Runs a command or a script, which has no effects if it is refused. An error that a script raises
 /// or returns is its reply.
 fn run_line(
-    command: &Command,
+    command: &'static Command,
     line: &Line,
     sources: &Sources,
     context: &mut Context,
     view: &mut Overlay,
 ) -> Result<Value, Stop> {
+    if line.refusal.is_none() {
+        // The rights of a blocked client can change while it waits.
+        context.check(command, &line.arguments).map_err(|denial| access::refusal(&denial))?;
+    }
     view.set_savepoint();
     let reply = match &line.refusal {
         Some(refusal) => Err(Refusal::of_text(refusal.clone()).into()),
@@ -208,6 +226,7 @@ fn run_line(
             None => context.run(command, &line.arguments, view),
         },
     };
+    let reply = context::check_trespass(view).map_err(Stop::from).and(reply);
     if matches!(reply, Err(Stop::Refused(_))) {
         view.roll_back();
         context.published = Published::default();

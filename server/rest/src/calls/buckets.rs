@@ -2,13 +2,14 @@
 
 use std::borrow::Cow;
 
+use drey_core::internal::{LimitsChange, Policy};
 use drey_core::limits::{HISTORY_MS_MAX, HISTORY_MS_MIN};
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
 use drey_service::internal::counts::{self, Described, KeyCount};
-use drey_service::internal::protection;
+use drey_service::internal::{protection, quotas};
 use drey_service::json::history::History;
 use drey_service::json::values::TtlMs;
 use drey_service::{Call, history};
@@ -30,6 +31,8 @@ calls! {
     CreateBucket: PUT "/v1/buckets/{bucket}" => create;
     /// Describes a bucket.
     DescribeBucket: GET "/v1/buckets/{bucket}" => describe;
+    /// Changes the maximum size, the default time to live or the eviction policy of a bucket.
+    UpdateBucket: PATCH "/v1/buckets/{bucket}" => update;
     /// Drops a bucket with all its keys.
     DropBucket: DELETE "/v1/buckets/{bucket}" => drop;
     /// Refuses to drop, replace or empty a bucket from now on.
@@ -110,6 +113,18 @@ pub(crate) struct Bucket {
     /// It cannot be dropped, replaced or emptied.
     #[serde(skip_serializing_if = "Option::is_none")]
     is_protected: Option<bool>,
+    /// At its maximum size, it evicts the keys that expire soonest.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evicts: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    evicted_keys: Option<u64>,
+}
+
+impl Bucket {
+    fn with_policy(self, policy: Option<&Policy>) -> Bucket {
+        let evicting = policy.filter(|policy| policy.evicts);
+        Bucket { evicts: evicting.and(Some(true)), evicted_keys: evicting.map(|policy| policy.evicted_keys), ..self }
+    }
 }
 
 impl From<(KeyCount, Described)> for Bucket {
@@ -126,6 +141,8 @@ impl From<(KeyCount, Described)> for Bucket {
             created_version: info.created_version.0,
             history: history.map(History::from),
             is_protected: None,
+            evicts: None,
+            evicted_keys: None,
         }
     }
 }
@@ -148,9 +165,10 @@ pub(crate) async fn list(call: &Call, input: Input<(), ListQuery>) -> Result<Wit
     let found = counts::list(call, &input.query.prefix).await?;
     let data_bytes = found.len() * size_of::<BucketInfo>();
     let protected = counts::protected(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
-    let describe = |found: (KeyCount, Described)| Bucket {
-        is_protected: protected.contains(&found.1.0.name).then_some(true),
-        ..found.into()
+    let policies = counts::policies(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
+    let describe = |found: (KeyCount, Described)| {
+        let policy = policies.get(&found.1.0.name);
+        Bucket { is_protected: protected.contains(&found.1.0.name).then_some(true), ..found.into() }.with_policy(policy)
     };
     Ok(WithData(data_bytes, Json(Buckets { buckets: found.into_iter().map(describe).collect() })))
 }
@@ -208,11 +226,42 @@ pub(crate) async fn create(
 }
 
 pub(crate) async fn describe(call: &Call, input: Input<BucketPath>) -> Result<Json<Bucket>, Refusal> {
-    let name = input.path.bucket.0;
+    described(call, input.path.bucket.0).await
+}
+
+/// New settings of a bucket. A missing field keeps its setting.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct BucketChange {
+    /// 0 or null removes the default. Existing keys keep their times to live.
+    #[serde(default, deserialize_with = "null_as_zero")]
+    default_ttl_ms: Option<u64>,
+    /// 0 or null removes the limit.
+    #[serde(default, deserialize_with = "null_as_zero")]
+    max_bytes: Option<u64>,
+    /// Evicts keys whose time to live a client has set, if the bucket is full.
+    evicts: Option<bool>,
+}
+
+fn null_as_zero<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    Ok(Option::deserialize(deserializer)?.or(Some(0)))
+}
+
+pub(crate) async fn update(
+    call: &Call,
+    input: Input<BucketPath, (), (), JsonBody<BucketChange>>,
+) -> Result<Json<Bucket>, Refusal> {
+    let JsonBody(BucketChange { default_ttl_ms, max_bytes, evicts }) = input.body;
+    quotas::set(call, input.path.bucket.0.clone(), LimitsChange::new(default_ttl_ms, max_bytes, evicts)).await?;
+    described(call, input.path.bucket.0).await
+}
+
+async fn described(call: &Call, name: BucketName) -> Result<Json<Bucket>, Refusal> {
     let info = buckets::describe(call, name.clone()).await?;
     let is_protected = counts::protected(call, [&name]).await?.contains(&name).then_some(true);
+    let policy = counts::policies(call, [&name]).await?.remove(&name);
     let bucket = Bucket::from((counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?)));
-    Ok(Json(Bucket { is_protected, ..bucket }))
+    Ok(Json(Bucket { is_protected, ..bucket }.with_policy(policy.as_ref())))
 }
 
 /// The result of a change of a bucket's protection.

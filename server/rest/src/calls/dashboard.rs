@@ -1,7 +1,7 @@
 //! Serves the [`dashboard`] and its login.
 //!
 //! The files are the same for everybody, and have no data of the cluster. The page gets its data
-//! from the other calls, which need a token if the cluster has tokens. The token is kept in a
+//! from the other calls, which need a token if the cluster has tokens. A login exchanges it for a session, in a
 //! cookie that scripts cannot read. The cookie is accepted only with a header that pages of other
 //! origins cannot send.
 
@@ -24,9 +24,9 @@ use crate::routes::calls;
 calls! {
     /// Returns a file of the dashboard.
     DashboardFile: GET "/dashboard/{*name}" => file;
-    /// Stores a token in a cookie, for the dashboard.
+    /// Exchanges a token for a session in a cookie, for the dashboard.
     LogIn: POST "/login" => log_in;
-    /// Deletes the cookie with the token.
+    /// Ends the session, and deletes its cookie.
     LogOut: POST "/logout" => log_out;
     /// Returns the identity and the permissions of the caller.
     GetCaller: GET "/v1/caller" => caller;
@@ -44,16 +44,15 @@ pub(crate) fn apply_cookie_token(headers: &mut HeaderMap) {
     if !headers.contains_key(DASHBOARD_HEADER) || headers.contains_key(header::AUTHORIZATION) {
         return;
     }
-    if let Some(token) = token_of(headers)
+    if let Some(token) = token_of(headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes))
         && let Some(bearer) = bearer(&token)
     {
         headers.insert(header::AUTHORIZATION, bearer);
     }
 }
 
-fn token_of(headers: &HeaderMap) -> Option<Vec<u8>> {
-    let cookies =
-        headers.get_all(header::COOKIE).iter().flat_map(|cookies| cookies.as_bytes().split(|byte| *byte == b';'));
+fn token_of<'a>(headers: impl Iterator<Item = &'a [u8]>) -> Option<Vec<u8>> {
+    let cookies = headers.flat_map(|cookies| cookies.split(|byte| *byte == b';'));
     let mut tokens =
         cookies.filter_map(|cookie| cookie.trim_ascii().strip_prefix(COOKIE.as_bytes())?.strip_prefix(b"="));
     URL_SAFE_NO_PAD.decode(tokens.next()?).ok()
@@ -145,6 +144,9 @@ pub(crate) struct CallerView {
     is_administrator: bool,
     /// Its permissions for buckets, such as `app-*:write`.
     grants: Vec<String>,
+    /// Its permissions for parts of buckets, such as `config/payments/*:read`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key_grants: Option<Vec<String>>,
     /// Whether its token is from the cookie of the dashboard.
     is_logged_in: bool,
     /// Whether it has shown a certificate.
@@ -164,6 +166,7 @@ impl CallerView {
             is_served: permissions.is_served,
             is_administrator: permissions.is_administrator,
             grants: permissions.grants.iter().map(ToString::to_string).collect(),
+            key_grants: None,
             is_logged_in,
             has_certificate: permissions.has_certificate,
             requires_certificates: permissions.requires_certificates,
@@ -184,7 +187,10 @@ pub(crate) struct CookieHeaders {
 pub(crate) async fn caller(call: &Call, input: Input<(), (), CookieHeaders>) -> Result<Json<CallerView>, Refusal> {
     let permissions = call.permissions()?;
     let is_logged_in = permissions.name.is_some() && input.headers.cookie.iter().any(|cookie| cookie.contains(COOKIE));
-    Ok(Json(CallerView::new(permissions, is_logged_in)))
+    let key_grants = call.privileges().filter(|it| it.is_restricted()).map(|privileges| {
+        privileges.grants().filter(|grant| grant.whole_permission().is_none()).map(ToString::to_string).collect()
+    });
+    Ok(Json(CallerView { key_grants, ..CallerView::new(permissions, is_logged_in) }))
 }
 
 /// The credentials of a login.
@@ -203,11 +209,14 @@ pub(crate) async fn log_in(call: &Call, input: Input<(), (), (), JsonBody<Login>
     let JsonBody(Login { token }) = input.body;
     let bearer = bearer(token.as_bytes()).ok_or_else(|| Refusal::invalid("no token has such characters"))?;
     let permissions = call.permissions_with(bearer)?;
-    let cookie = cookie(call, &URL_SAFE_NO_PAD.encode(token), "");
+    // Without tokens, the cluster serves the caller anyway.
+    let session = if permissions.name.is_some() { call.issue_session(token.trim())? } else { String::new() };
+    let cookie = cookie(call, &URL_SAFE_NO_PAD.encode(session), "");
     Ok(WithCookie(cookie, Json(CallerView::new(permissions, true))))
 }
 
-pub(crate) async fn log_out(call: &Call, _: Input<()>) -> Result<WithCookie, Refusal> {
+pub(crate) async fn log_out(call: &Call, input: Input<(), (), CookieHeaders>) -> Result<WithCookie, Refusal> {
+    token_of(input.headers.cookie.iter().map(String::as_bytes)).inspect(|session| call.end_session(session));
     let anonymous = CallerView::new(Permissions::default(), false);
     Ok(WithCookie(cookie(call, "", "; Max-Age=0"), Json(anonymous)))
 }

@@ -54,7 +54,8 @@ function showHeader() {
   const links = Object.entries(VIEWS).map(([name, { title }]) =>
     h("a", { href: `#/${name}`, "aria-current": name === current.name && "page" }, title),
   );
-  const isReader = !caller.is_administrator && !caller.grants.some((grant) => !grant.endsWith(":read"));
+  const grants = [...caller.grants, ...(caller.key_grants ?? [])];
+  const isReader = !caller.is_administrator && !grants.some((grant) => !grant.endsWith(":read"));
   const who = [caller.name, isReader && "read-only"].filter(Boolean).join(", ");
   // Some clusters serve everybody, but administrators still need to log in.
   const mayLogIn = caller.is_served && caller.has_tokens && !caller.name;

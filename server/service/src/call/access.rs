@@ -1,7 +1,12 @@
 //! Checks who makes a call and what they may do. Refusals go to the audit log.
 
+use std::sync::Arc;
+
 use drey_core::Error;
 use drey_core::internal::Operation;
+use drey_core::internal::access::{BucketRights, Privileges};
+use drey_core::name::BucketName;
+use drey_core::system::Permission;
 use drey_io::OtherMember;
 use drey_io::metrics::label_of;
 use http::{HeaderMap, HeaderValue, header};
@@ -25,7 +30,8 @@ impl<B: Backend> Call<B> {
     pub fn log_in(&self, name: Option<&[u8]>, token: &[u8]) -> Result<(), Error> {
         let rules = self.backend.access();
         let logged_in = self.caller.log_in(&rules, name, token);
-        logged_in.inspect_err(|error| audit::denied(&self.caller, &rules, "log in", error))?;
+        audit::login(self, name, &logged_in);
+        logged_in?;
         self.count_for_caller();
         self.client.check_admitted()
     }
@@ -78,6 +84,36 @@ impl<B: Backend> Call<B> {
     /// Returns the member with this name. `None` means this node, for the empty name.
     pub fn other_member(&self, name: &str) -> Result<Option<OtherMember>, Error> {
         if name.is_empty() { Ok(None) } else { self.backend.node()?.other_member(name, self.caller.token().as_deref()) }
+    }
+
+    /// Returns the caller's user with its roles, if it has one.
+    #[doc(hidden)]
+    pub fn privileges(&self) -> Option<Arc<Privileges>> {
+        let rules = self.backend.access();
+        if rules.is_open() { None } else { self.caller.privileges(&rules) }
+    }
+
+    /// Returns the caller's rights in a bucket. None means that [`Call::may`] says all about them.
+    #[doc(hidden)]
+    pub fn restrictions(&self, bucket: &BucketName) -> Option<Arc<BucketRights>> {
+        let rules = self.backend.access();
+        if rules.is_open() { None } else { self.caller.restrictions(&rules, bucket.as_str()) }
+    }
+
+    /// Like [`Call::require`], but also succeeds if the caller's restricted rights are enough.
+    #[doc(hidden)]
+    pub fn require_or(
+        &self,
+        permission: Permission,
+        bucket: &BucketName,
+        action: &str,
+        suffice: impl FnOnce(&BucketRights) -> bool,
+    ) -> Result<(), Error> {
+        if self.restrictions(bucket).is_some_and(|it| suffice(&it)) {
+            Ok(())
+        } else {
+            self.require(permission, bucket, action)
+        }
     }
 
     /// Fails if the caller has no permission for this operation.

@@ -180,6 +180,7 @@ impl<B: Backend> Call<B> {
         let subject = Subject::of(&operation);
         let authorized = self.authorize(&operation);
         let mut range_delete = RangeDelete::of(&operation, &self.caller, &self.backend);
+        let audited = if authorized.is_ok() { audit::AuditedWrite::of(self, &operation) } else { None };
         let uncertain = self.bind(&mut operation);
         let (operation, target) = match operation {
             Operation::Read(group, mode, read) => {
@@ -221,6 +222,7 @@ impl<B: Backend> Call<B> {
             if let Some(range_delete) = &mut range_delete {
                 range_delete.ended(&answer);
             }
+            audited.into_iter().for_each(|write| write.end(&answer));
             let took = self.backend.metrics().requests.ended(started, answer.as_ref().err());
             self.end_operation(subject, took, answer.as_ref().err());
             answer
@@ -417,7 +419,11 @@ impl<B: Backend> Ask for Call<B> {
         }
         answer.map(|reply| match reply {
             Reply::Buckets(mut buckets) if !rules.is_open() => {
-                buckets.retain(|bucket| self.caller.may_see(&rules, bucket.name.as_str()));
+                buckets.retain(|bucket| self.caller.uses(&rules, bucket.name.as_str()));
+                for bucket in buckets.iter_mut().filter(|bucket| !self.caller.may_see(&rules, bucket.name.as_str())) {
+                    bucket.keys_estimate = 0;
+                    bucket.bytes_estimate = 0;
+                }
                 Reply::Buckets(buckets)
             }
             reply => reply,

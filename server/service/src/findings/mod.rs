@@ -4,6 +4,7 @@
 //! log gets each finding when it begins and ends, and the status has the current ones. So the command line and
 //! the dashboard have no rules of their own: they merge the findings of the members.
 
+mod expiries;
 mod rules;
 mod sample;
 #[cfg(test)]
@@ -14,7 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drey_client::proto::{Finding, StatusResponse};
-use drey_io::internal::state_of;
+use drey_io::internal::{LastUses, state_of};
 use drey_io::{NodeHandle, runtime};
 use futures_lite::future::block_on;
 
@@ -28,13 +29,20 @@ type Findings = Mutex<Vec<Finding>>;
 /// Examines a node until it is dropped.
 #[derive(Debug)]
 pub struct Examiner {
-    _stop: mpsc::Sender<()>,
+    _stop: [mpsc::Sender<()>; 2],
 }
 
 impl Examiner {
     /// Starts the thread.
     pub fn start(node: NodeHandle) -> std::io::Result<Examiner> {
         let (stop, stopped) = mpsc::channel();
+        // This has its own thread, because a frozen disk must not hold up the finding about it.
+        let (stop_saving, saving_stopped) = mpsc::channel();
+        let saved = node.clone();
+        let save = move || {
+            LastUses::keep_saved(&saved, |time| saving_stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout))
+        };
+        std::thread::Builder::new().name("drey-last-uses".to_owned()).spawn(save)?;
         let published = state_of::<Findings>(&node);
         let examine = move || {
             let mut samples = Samples::default();
@@ -55,7 +63,7 @@ impl Examiner {
             }
         };
         std::thread::Builder::new().name("drey-examine".to_owned()).spawn(examine)?;
-        Ok(Examiner { _stop: stop })
+        Ok(Examiner { _stop: [stop, stop_saving] })
     }
 }
 

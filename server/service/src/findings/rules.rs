@@ -12,16 +12,17 @@ use drey_core::operation::GroupStatus;
 use drey_core::{DiskSpaceLevel, GroupId, LogIndex, NodeId};
 use drey_io::Role;
 
+use super::expiries::{certificate_ends, token_ends};
 use super::sample::{Sample, Samples};
 use crate::text::duration::format as format_time;
-use crate::text::numbers::{format_bytes, format_count, format_quantity};
+use crate::text::numbers::{format_bytes, format_count};
 
 type Rule = fn(&Samples) -> Vec<Finding>;
 
 pub(super) const SLOW_DISK: &str = "slow_disk";
 
 /// The most likely causes come first.
-const RULES: [(&str, Rule); 12] = [
+const RULES: [(&str, Rule); 13] = [
     ("little_disk", little_disk),
     (SLOW_DISK, slow_disk),
     ("little_memory", little_memory),
@@ -32,6 +33,7 @@ const RULES: [(&str, Rule); 12] = [
     ("uncompacted_history", uncompacted_histories),
     ("abandoned_import", abandoned_imports),
     ("certificate_ends", certificate_ends),
+    ("token_ends", token_ends),
     ("late_backup", late_backup),
     ("no_backup", no_backup),
 ];
@@ -65,7 +67,6 @@ const STALLED_MS: u64 = 20_000;
 /// A history that is smaller or younger needs no finding, unless it threatens the disk.
 const HISTORY_BYTES_MIN: u64 = 256 << 20;
 const HISTORY_AGE_MS_MIN: u64 = 3_600_000;
-const CERTIFICATE_ENDS_WITHIN_MS: u64 = 14 * 24 * 3_600_000;
 
 pub(super) fn apply(samples: &Samples) -> Vec<Finding> {
     let of_rule = |(kind, rule): (&'static str, Rule)| {
@@ -247,11 +248,16 @@ fn lagging_members(samples: &Samples) -> Vec<Finding> {
 
 fn buckets_near_quota(Samples { latest, .. }: &Samples) -> Vec<Finding> {
     let near = latest.buckets.iter().filter_map(|(bucket, _)| {
-        let max_bytes = bucket.max_bytes.filter(|max| bucket.bytes_estimate >= max - max / 10)?;
+        // A bucket that evicts stays near its maximum by design.
+        let evicts = latest.policies.get(&bucket.name).is_some_and(|policy| policy.evicts);
+        let max_bytes =
+            bucket.max_bytes.filter(|&max| bucket.bytes_estimate >= if evicts { max } else { max - max / 10 })?;
         let name = bucket.name.as_str();
         let (size, max) = (format_bytes(bucket.bytes_estimate), format_bytes(max_bytes));
         let evidence = format!("it has {size} of {max}, at which it refuses writes that add data");
-        let next = format!("delete keys: `drey largest {name}` finds the largest");
+        let next = format!(
+            "delete keys: `drey largest {name}` finds the largest; or raise the limit with `drey update {name}`"
+        );
         Some(of_bucket(name, format!("bucket {name} is near its maximum size"), evidence, next))
     });
     near.collect()
@@ -286,20 +292,6 @@ fn abandoned_imports(Samples { latest, .. }: &Samples) -> Vec<Finding> {
         of_bucket(name.as_str(), format!("the import into bucket {name} is abandoned"), evidence, next)
     });
     abandoned.collect()
-}
-
-fn certificate_ends(Samples { latest, .. }: &Samples) -> Vec<Finding> {
-    let evidence = match latest.certificate_end_ms.map(|end_ms| end_ms.saturating_sub(latest.wall_ms)) {
-        None | Some(CERTIFICATE_ENDS_WITHIN_MS..) => return Vec::new(),
-        Some(0) => "it has expired, so new connections fail".to_owned(),
-        Some(left_ms) if left_ms < 48 * 3_600_000 => {
-            format!("it expires in {}", format_quantity(left_ms.div_ceil(3_600_000), "hour"))
-        }
-        Some(left_ms) => format!("it expires in {}", format_quantity(left_ms / (24 * 3_600_000), "day")),
-    };
-    let name = &latest.status.name;
-    let next = "replace the files of --tls-cert and --tls-key: the node needs no restart";
-    vec![of_member(name, format!("the certificate of {name} ends soon"), evidence, next)]
 }
 
 fn late_backup(Samples { latest, .. }: &Samples) -> Vec<Finding> {

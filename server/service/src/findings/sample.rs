@@ -10,10 +10,13 @@ use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{Error, GroupId, NodeId};
 use drey_io::calls::Ask;
 use drey_io::calls::buckets::join_all;
+use drey_io::calls::quotas;
 use drey_io::internal::{LogProgress, certificate_end, log_progress};
 use drey_io::metrics::Durations;
 use drey_io::{NodeHandle, NodeStatus, runtime};
+use drey_tls::Holder;
 
+use super::expiries::EndingToken;
 use crate::history;
 use crate::imports::{self, Imports};
 
@@ -32,6 +35,9 @@ pub(super) struct Sample {
     pub(super) copies: Vec<CopyStatus>,
     pub(super) memory_budget_bytes: u64,
     pub(super) certificate_end_ms: Option<u64>,
+    /// The certificates of its CAs, and those of its clients that end soon.
+    pub(super) other_certificates: [Vec<Holder>; 2],
+    pub(super) ending_tokens: Vec<EndingToken>,
     pub(super) backup: Option<drey_backup::Status>,
     /// Whether the node can serve. Until then, it may not know the settings of its cluster.
     pub(super) is_ready: bool,
@@ -39,6 +45,7 @@ pub(super) struct Sample {
     pub(super) buckets: Vec<(BucketInfo, Option<HistoryInfo>)>,
     /// The same for the buckets that are importing.
     pub(super) imports: Imports,
+    pub(super) policies: quotas::Policies,
 }
 
 impl Sample {
@@ -53,6 +60,9 @@ impl Sample {
         let led = led_groups(&status).map(|group| (group, BucketName::DEFAULT)).collect();
         let imports = imports::of_groups(&hurried, ReadMode::Local, led);
         let (buckets, imports) = futures_lite::future::zip(growing_buckets(&hurried, &status), imports).await;
+        let buckets = buckets.unwrap_or_default();
+        let bounded = buckets.iter().filter(|(it, _)| it.max_bytes.is_some()).map(|(it, _)| &it.name);
+        let policies = quotas::among(&hurried, ReadMode::Local, bounded).await.unwrap_or_default();
         Ok(Sample {
             mono_ms: now.mono_ms,
             wall_ms: now.wall_ms,
@@ -62,9 +72,12 @@ impl Sample {
             copies: node.copies(),
             memory_budget_bytes: drey_io::memory_budget(),
             certificate_end_ms: certificate_end(node).map(|end| since_1970(end).as_millis() as u64),
+            other_certificates: drey_io::internal::other_certificates(node),
+            ending_tokens: EndingToken::all_of(node, now.wall_ms),
             backup: drey_backup::Status::of(node),
             is_ready: drey_io::internal::readiness(node).cluster,
-            buckets: buckets.unwrap_or_default(),
+            buckets,
+            policies,
             imports: imports.unwrap_or_default(),
             status,
         })
@@ -112,6 +125,9 @@ impl Samples {
         let mut former = std::mem::replace(&mut self.latest, sample);
         former.buckets = Vec::new();
         former.imports.clear();
+        former.policies.clear();
+        former.other_certificates = Default::default();
+        former.ending_tokens = Vec::new();
         // The first one replaces the default.
         if !former.status.groups.is_empty() {
             self.earlier.push_front(former);

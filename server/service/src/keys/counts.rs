@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 use drey_core::Error;
 use drey_core::limits::{BYTES_COUNTED_MAX, KEYS_COUNTED_MAX};
 use drey_core::name::BucketName;
+use drey_core::operation::ReadMode;
 use drey_core::operation::{BucketInfo, HistoryInfo};
-use drey_io::calls::protection;
+use drey_core::system::Permission;
+use drey_io::calls::{protection, quotas};
 pub use drey_io::internal::KeyCount;
 use drey_io::internal::recent_count;
 use futures_lite::StreamExt;
@@ -35,6 +37,15 @@ pub async fn list(call: &Call, prefix: &str) -> Result<Vec<(KeyCount, Described)
     let mut counts: BTreeMap<_, _> = names.zip(of_list(call, &listed, false).await).collect();
     let described = history::describe_all(call, listed).await?.into_iter();
     Ok(described.map(|described| (counts.remove(&described.0.name).unwrap_or_default(), described)).collect())
+}
+
+/// Returns the policies of buckets. The caller must have checked that it may see them.
+pub async fn policies<'a>(
+    call: &Call,
+    buckets: impl IntoIterator<Item = &'a BucketName>,
+) -> Result<quotas::Policies, Error> {
+    let Ok(node) = call.backend().node() else { return Ok(quotas::Policies::new()) };
+    quotas::among(node, ReadMode::Linearizable, buckets).await
 }
 
 /// Returns those of these buckets that are protected. The caller must have checked that it may see them.
@@ -74,6 +85,9 @@ async fn count(
     with_times: bool,
     deadline: Instant,
 ) -> KeyCount {
+    if call.may(Permission::Read, &bucket.name).is_err() {
+        return KeyCount { is_lower_bound: true, ..KeyCount::default() };
+    }
     let (keys, bytes) = (bucket.keys_estimate, bucket.bytes_estimate);
     // Expired keys use up the limits too, so a description may end before it has counted so many.
     let is_far_below = |count: u64, max: usize| share.is_some_and(|share| count < (max / share / 2) as u64);

@@ -5,6 +5,7 @@
 
 use std::future::Future;
 use std::pin::Pin;
+use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
@@ -45,6 +46,8 @@ type Fetching<B> = Pin<Box<dyn Future<Output = Result<PageWithCall<B>, Error>>>>
 pub struct Pages<B: Backend> {
     call: Call<B>,
     group: GroupId,
+    /// Each page needs the permission for this read, because grants can change meanwhile.
+    first: Rc<Operation>,
     /// The page that is being fetched.
     fetching: Option<Fetching<B>>,
     /// The view to fetch from, once it is open.
@@ -95,9 +98,30 @@ async fn start<B: Backend>(call: &Call<B>, group: GroupId, mode: ReadMode, first
     let permit = call.client().begin_scan(&mut left_ms).await?;
 
     let call = call.new_part(left_ms);
-    let mut pages = Pages { call, group, fetching: None, view: None, end_ms, has_failed: false, permit: Some(permit) };
+    let operation = Operation::Read(group, mode, first.clone());
+    let mut pages = Pages {
+        call,
+        group,
+        first: operation.into(),
+        fetching: None,
+        view: None,
+        end_ms,
+        has_failed: false,
+        permit: Some(permit),
+    };
     pages.fetch(mode, first);
     Ok(pages)
+}
+
+/// Returns the bucket of a scan that reads the values of all its keys, or the elements of a range as `drey export` does.
+fn exported_bucket(first: &Operation) -> Option<&BucketName> {
+    let Operation::Read(_, _, read) = first else { return None };
+    match read {
+        ReadOp::Elements { bucket, range, .. } => range.only_key().is_none().then_some(bucket),
+        ReadOp::Scan { bucket, range, limit: 0, keys_only: false, .. }
+        | ReadOp::ScanAt { bucket, range, limit: 0, keys_only: false, .. } => range.is_everything().then_some(bucket),
+        _ => None,
+    }
 }
 
 impl<B: Backend> Pages<B> {
@@ -105,12 +129,22 @@ impl<B: Backend> Pages<B> {
         let left_ms = self.end_ms.map(|end_ms| end_ms.saturating_sub(runtime::now().mono_ms));
         let part = self.call.new_part(left_ms.unwrap_or(TIMEOUT_DEFAULT_MS));
         let group = self.group;
+        let first = Rc::clone(&self.first);
         self.fetching = Some(Box::pin(async move {
             if part.left_ms() == 0 {
                 return Err(Error::DeadlineExceeded);
             }
+            let is_first = !matches!(read, ReadOp::ScanNext { .. });
+            if !is_first {
+                part.authorize(&first)?;
+            }
             match part.ask(Operation::Read(group, mode, read)).await? {
-                Reply::Page(page) => Ok((page, part)),
+                Reply::Page(page) => {
+                    if is_first && let Some(bucket) = exported_bucket(&first) {
+                        part.audit_export("export", bucket);
+                    }
+                    Ok((page, part))
+                }
                 other => Err(wrong_reply(&other)),
             }
         }));

@@ -1,13 +1,59 @@
 //! The calls on leases.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use drey_core::Error;
+use drey_core::internal::access::KeySet;
 use drey_core::operation::ReadMode::Linearizable;
 use drey_core::operation::keyspace::{Header, KeyspaceRead, KeyspaceWrite, Lease, Outcome, Refusal};
+use drey_core::operation::{Transaction, TransactionOp};
+use drey_core::system::Permission;
 
 use super::{Keyspace, wrong_outcome};
 
 impl Keyspace<'_> {
+    /// Returns the keys that the caller may write, if it has no grant for all.
+    pub(super) fn writable_keys(self) -> Option<KeySet> {
+        let rights = self.call.restrictions(self.name)?;
+        let has_all = self.call.privileges()?.may(Permission::Write, self.name.as_str());
+        (!has_all).then(|| rights.write.clone())
+    }
+
+    pub(super) async fn check_leases_of(self, transaction: &Transaction) -> Result<(), Error> {
+        let mut ids = BTreeSet::new();
+        let mut nested = vec![transaction];
+        while let Some(transaction) = nested.pop() {
+            for op in transaction.success.iter().chain(&transaction.failure) {
+                match op {
+                    TransactionOp::Set { lease: Some(id @ 1..), .. } => _ = ids.insert(*id),
+                    TransactionOp::Transaction(inner) => nested.push(inner),
+                    _ => {}
+                }
+            }
+        }
+        self.check_leases(ids).await
+    }
+
+    /// Fails if a lease has a key that the caller may not write. As in etcd, it must neither renew nor join such a lease.
+    async fn check_leases(self, ids: BTreeSet<u64>) -> Result<(), Error> {
+        // The request keeps its memory for its own write.
+        let part = self.call.new_part(self.call.left_ms());
+        for id in ids {
+            let mut keys_from = Some(Bytes::new());
+            while keys_from.is_some() {
+                let answer =
+                    Keyspace { call: &part, ..self }.read(Linearizable, KeyspaceRead::Lease { id, keys_from }).await?;
+                let (_, Outcome::Lease { keys, next, .. }) = answer else { return Err(wrong_outcome()) };
+                part.require_or(Permission::Write, self.name, "lease", |it| {
+                    keys.iter().all(|key| it.write.contains(key))
+                })?;
+                keys_from = next;
+            }
+        }
+        Ok(())
+    }
+
     /// See [`KeyspaceWrite::Grant`].
     pub async fn grant(self, id: u64, ttl_ms: u64) -> Result<(Header, Lease), Error> {
         match self.write(|| KeyspaceWrite::Grant { id, ttl_ms }).await? {
@@ -18,9 +64,12 @@ impl Keyspace<'_> {
 
     /// Ends a lease, and returns when all its keys are deleted.
     pub async fn revoke(self, id: u64) -> Result<Header, Error> {
-        let mut answer = self.write(|| KeyspaceWrite::Revoke { id }).await;
+        let revoke = || {
+            self.writable_keys().map_or(KeyspaceWrite::Revoke { id }, |keys| KeyspaceWrite::RevokeWithin { id, keys })
+        };
+        let mut answer = self.write(revoke).await;
         while let Ok((_, Outcome::Unfinished)) = answer {
-            answer = self.write(|| KeyspaceWrite::Revoke { id }).await;
+            answer = self.write(revoke).await;
             if answer.as_ref().is_err_and(|error| Refusal::of(error) == Some(Refusal::LeaseNotFound)) {
                 answer = self.read(Linearizable, KeyspaceRead::Describe).await;
             }
@@ -30,6 +79,9 @@ impl Keyspace<'_> {
 
     /// See [`KeyspaceWrite::Renew`]. A change of the leader only delays it.
     pub async fn renew(self, ids: Vec<u64>) -> Result<(Header, Vec<Lease>), Error> {
+        if self.writable_keys().is_some() {
+            Box::pin(self.check_leases(ids.iter().copied().collect())).await?;
+        }
         let mut answer = self.write(|| KeyspaceWrite::Renew { ids: ids.clone() }).await;
         if answer.as_ref().is_err_and(|error| *error.plain() == Error::OutcomeUnknown) {
             answer = self.write(|| KeyspaceWrite::Renew { ids: ids.clone() }).await;
@@ -46,6 +98,8 @@ impl Keyspace<'_> {
         let (mut answer, mut bytes) = (self.read(Linearizable, read(keys.is_some().then(Bytes::new))).await?, 0);
         loop {
             let (header, Outcome::Lease { lease, keys: page, next, .. }) = answer else { return Err(wrong_outcome()) };
+            self.call
+                .require_or(Permission::Read, self.name, "lease", |it| page.iter().all(|key| it.read.contains(key)))?;
             bytes += page.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
             if let Some(keys) = &mut keys {
                 keys.extend(page);

@@ -8,9 +8,11 @@ use drey_core::internal::small_limits;
 use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
 use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
 use drey_core::name::BucketName;
+use drey_core::name::KeyRange;
 use drey_core::operation::keyspace::{Header, ImportState, ImportStep, KeyspaceRead, KeyspaceWrite, Outcome};
 use drey_core::operation::{Branch, ReadMode, Transaction};
 use drey_core::placement::group_of;
+use drey_core::system::Permission;
 use drey_core::{Error, GroupId, Version};
 use drey_io::ClientId;
 use drey_io::calls::Ask;
@@ -51,16 +53,20 @@ pub struct Description {
 /// Returns the keyspace of a caller that names none: the first bucket that its grants name without a
 /// wildcard, unless they also name the default.
 pub fn own_name(call: &Call) -> Result<BucketName, Error> {
-    let identity = call.caller().identity(&call.backend().access());
-    BucketName::new(name_for(identity.as_ref().map_or(&[], |identity| &identity.grants)).to_owned())
+    let privileges = call.privileges();
+    BucketName::new(name_among(privileges.iter().flat_map(|it| it.named_buckets())).to_owned())
 }
 
-/// Returns the [own keyspace](own_name) of an identity with these grants.
+/// Returns the [own keyspace](own_name) of an identity whose grants name these buckets.
+#[doc(hidden)]
+pub fn name_among<'a>(names: impl Iterator<Item = &'a str>) -> &'a str {
+    names.min_by_key(|name| *name != DEFAULT_NAME).unwrap_or(DEFAULT_NAME)
+}
+
+/// Like [`name_among`], for grants of whole buckets.
 #[doc(hidden)]
 pub fn name_for(grants: &[drey_core::system::Grant]) -> &str {
-    let granted = || grants.iter().map(|grant| grant.buckets.as_str());
-    let first = granted().find(|name| !name.ends_with('*'));
-    first.filter(|_| granted().all(|name| name != DEFAULT_NAME)).unwrap_or(DEFAULT_NAME)
+    name_among(grants.iter().map(|grant| grant.buckets.as_str()).filter(|name| !name.ends_with('*')))
 }
 
 fn outcome(reply: Reply) -> Result<(Header, Outcome), Error> {
@@ -94,6 +100,9 @@ impl Keyspace<'_> {
             return Box::pin(self.read_transaction(mode, transaction)).await;
         }
         // An attempt whose reply has no room is in vain.
+        if self.writable_keys().is_some() {
+            Box::pin(self.check_leases_of(&transaction)).await?;
+        }
         let results = transaction.success.len().max(transaction.failure.len());
         if results > ITEMS_ON_EXECUTOR_MAX {
             return Box::pin(self.oversized_transaction(transaction)).await;
@@ -133,6 +142,12 @@ impl Keyspace<'_> {
         buckets::unreserved(self.name.clone())?;
         let is_audited = matches!(step, ImportStep::Begin { .. } | ImportStep::End);
         self.ask(self.write_operation(KeyspaceWrite::Import { source, step })?, is_audited).await.map(drop)
+    }
+
+    /// Fails if the caller may not watch a range.
+    #[doc(hidden)]
+    pub fn may_watch(self, range: &KeyRange) -> Result<(), Error> {
+        self.call.require_or(Permission::Read, self.name, "watch", |rights| rights.read.covers(range))
     }
 
     fn write_operation(self, write: KeyspaceWrite) -> Result<Operation, Error> {

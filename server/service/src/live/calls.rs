@@ -80,7 +80,7 @@ impl Ended<'_> {
 impl<B: Backend> Call<B> {
     pub(super) fn record(&self, ended: &Ended<'_>) {
         // The tenants of a bucket see its records, so only `drey tail` shows the refused call of a stranger.
-        let is_stranger = |bucket: &BucketName| !self.caller().may_see(&self.backend().access(), bucket.as_str());
+        let is_stranger = |bucket: &BucketName| !self.caller().uses(&self.backend().access(), bucket.as_str());
         let drawn = busiest::draw(ended.commands.count());
         let is_slow = ended.took >= slowest::SLOW_CALL && !ended.waits();
         if drawn.is_none() && !is_slow && !monitor::is_wanted() && !CALLS_ARE_WATCHED.load(Ordering::Relaxed) {
@@ -140,7 +140,7 @@ impl<B: Backend> Call<B> {
 
     /// Returns the name of the caller's identity. It is empty if the caller has none.
     fn identity_name(&self) -> String {
-        self.caller().identity(&self.backend().access()).map(|identity| identity.name.clone()).unwrap_or_default()
+        self.privileges().map(|privileges| privileges.user.name.clone()).unwrap_or_default()
     }
 
     /// Returns how long the last sync of the log took that has the bucket of a write.

@@ -46,7 +46,7 @@ fn bucket_and_key(operation: &Operation) -> (Option<&BucketName>, Option<&Bytes>
                 Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
                     first_key(transaction)
                 }
-                Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) => return (None, None),
+                write if write.is_of_system_group() => return (None, None),
                 _ => None,
             };
             (Some(&command.bucket), key)

@@ -213,10 +213,26 @@ fn locks() -> Vec<Input> {
 fn others() -> Vec<Input> {
     let unknown_fields = |row| raw(row, "unknown fields", ALL, vec![field(9, b"").repeat(100_000)]);
     let login = AuthenticateRequest { name: String::new(), password: endless() };
+    let named = |row, why| raw(row, "an endless name", ALL, vec![field(1, endless().as_bytes())]).refused(why);
     let mut inputs = vec![
         json("/version", "/version", "a long text", format!("{{\"a\":\"{}\"}}", "x".repeat(REQUEST_BYTES))),
         unknown_fields("Auth/AuthStatus"),
         call("Auth/Authenticate", "an endless password", login).refused("authentication"),
+        unknown_fields("Auth/AuthEnable").refused("root user"),
+        unknown_fields("Auth/AuthDisable"),
+        unknown_fields("Auth/UserList"),
+        unknown_fields("Auth/RoleList"),
+        named("Auth/UserAdd", "invalid name"),
+        named("Auth/RoleAdd", "invalid name"),
+        named("Auth/RoleGrantPermission", "not given"),
+        named("Auth/UserGet", "not found"),
+        named("Auth/UserDelete", "not found"),
+        named("Auth/UserChangePassword", "not found"),
+        named("Auth/UserGrantRole", "not found"),
+        named("Auth/UserRevokeRole", "not found"),
+        named("Auth/RoleGet", "not found"),
+        named("Auth/RoleDelete", "not found"),
+        named("Auth/RoleRevokePermission", "not found"),
         unknown_fields("Cluster/MemberList"),
         unknown_fields("Maintenance/Status"),
         unknown_fields("Maintenance/Alarm"),

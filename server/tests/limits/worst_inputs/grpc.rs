@@ -325,6 +325,8 @@ fn buckets() -> Vec<Input> {
         call("Buckets/List", "large buckets", |_| ListBucketsRequest::default()),
         call("Buckets/List", "an endless prefix", |_| ListBucketsRequest { prefix: endless() }),
         call("Buckets/Describe", "a large bucket", |target| DescribeBucketRequest { name: target.bucket.clone() }),
+        call("Buckets/Update", "an endless name", |_| UpdateBucketRequest { name: endless(), ..Default::default() })
+            .refused("name"),
         call("Buckets/Protect", "an endless name", |_| ProtectRequest { bucket: endless(), lift: false })
             .refused("name"),
         call("Buckets/LargestKeys", "a large bucket", |target| LargestKeysRequest {
@@ -410,6 +412,35 @@ fn cluster() -> Vec<Input> {
         .refused("grant"),
         raw("drey.v1.Cluster/ListTokens", "unknown fields", ALL, |_| vec![empty_elements(1)]).refused("other fields"),
         call("Cluster/RevokeToken", "an endless name", |_| RevokeTokenRequest { name: endless() }).refused("long name"),
+        call("Cluster/UpdateToken", "many grants", move |_| UpdateTokenRequest {
+            add_grants: grants(),
+            ..Default::default()
+        })
+        .refused("no identity"),
+        call("Cluster/RotateToken", "an endless name", |_| RotateTokenRequest {
+            name: endless(),
+            ..Default::default()
+        })
+        .refused("no identity"),
+        call("Cluster/RevokeCertificate", "an endless name", |_| RevokeCertificateRequest {
+            name: endless(),
+            serial: "01".into(),
+            lift: false,
+        })
+        .refused("too long"),
+        call("Cluster/ImportUser", "many grants", move |_| ImportUserRequest {
+            grants: grants(),
+            ..Default::default()
+        })
+        .refused("grant"),
+        call("Cluster/SetRole", "many grants", move |_| SetRoleRequest {
+            create: true,
+            add_grants: grants(),
+            ..Default::default()
+        })
+        .refused("grant"),
+        raw("drey.v1.Cluster/ListRoles", "unknown fields", ALL, |_| vec![empty_elements(1)]).refused("other fields"),
+        call("Cluster/DeleteRole", "an endless name", |_| DeleteRoleRequest { name: endless() }),
         raw("drey.v1.Cluster/ReloadConfig", "unknown fields", ALL, |_| vec![empty_elements(1)]).refused("other fields"),
         call("Cluster/Backup", "one bucket again and again", |target| BackupRequest {
             buckets: vec![target.bucket.clone(); BATCH_OPS_MAX],

@@ -67,7 +67,7 @@ impl Request {
     fn input(self, what: &str) -> Input {
         Input::new(self.row, what, move |target| {
             let bucket = if self.has_history { target.history_bucket() } else { target.bucket.clone() };
-            let line = self.row.replace("{bucket}", &bucket);
+            let line = self.row.replace("{bucket}", &bucket).replace("{serial}", "x");
             let line =
                 ["{key}", "{name}", "{id}", "{check}"].iter().fold(line, |line, name| line.replace(name, &self.name));
             let query = match self.query.contains("{now}") {
@@ -123,6 +123,11 @@ fn nested_bodies() -> Vec<Input> {
         ("POST /snapshot", "id"),
         ("POST /v1/snapshots/{id}/restore", "buckets"),
         ("POST /v1/tokens", "grants"),
+        ("PATCH /v1/tokens/{name}", "add_grants"),
+        ("POST /v1/tokens/{name}/rotation", "password"),
+        ("POST /v1/roles", "grants"),
+        ("PATCH /v1/roles/{name}", "add_grants"),
+        ("PATCH /v1/buckets/{bucket}", "max_bytes"),
         ("POST /login", "token"),
     ];
     let nest = |row, field| to(row).name("x").body(nested(field)).input(&format!("lists inside `{field}`"));
@@ -289,6 +294,11 @@ fn cluster() -> Vec<Input> {
             .input("many grants")
             .refused("grant"),
         named("DELETE /v1/tokens/{name}", "long name"),
+        named("DELETE /v1/tokens/{name}/rotation", "no identity"),
+        named("PUT /v1/tokens/{name}/revoked-certificates/{serial}", "serial"),
+        named("DELETE /v1/tokens/{name}/revoked-certificates/{serial}", "serial"),
+        to("GET /v1/roles").body(endless()).input("a needless body"),
+        to("DELETE /v1/roles/{name}").name(long_name()).input("a long name"),
     ]
 }
 

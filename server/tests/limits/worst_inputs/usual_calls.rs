@@ -1,5 +1,6 @@
 //! The budgets of allocations for the most frequent calls. `bench/scripts/counts.py` has those of instructions.
 
+use std::cell::RefCell;
 use std::fmt::Write;
 use std::io::BufReader;
 use std::net::TcpStream;
@@ -16,40 +17,50 @@ use crate::support::redis::Redis;
 const CALLS_PER_SAMPLE: u64 = 8;
 /// Timers and full pages only add allocations, so the lowest sample counts. A busy machine needs more samples.
 const SAMPLES_MIN: usize = 20;
-const SAMPLES_MAX: usize = 500;
+const SAMPLES_MAX: usize = 300;
 
 /// Each command has the depth of its pipeline, and the budget of all of it. `#` is another number each time.
+/// The budgets of `GET` are exact. The others have a margin, because on a busy machine each sample of
+/// writes meets a timer.
 const COMMANDS: [(&str, usize, u64); 10] = [
-    ("SET key value", 1, 45),
-    ("SET key value", 16, 191),
+    ("SET key value", 1, 48),
+    ("SET key value", 16, 200),
     ("GET key", 1, 23),
     ("GET key", 16, 98),
-    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 sum", 1, 121),
-    ("LPUSH list job", 1, 80),
-    ("LPUSH list job", 16, 262),
-    ("RPOP list", 1, 110),
-    ("HSET hash field #", 1, 77),
-    ("ZADD zset # member", 1, 92),
+    ("EVAL \"return redis.call('INCR', KEYS[1])\" 1 sum", 1, 129),
+    ("LPUSH list job", 1, 84),
+    ("LPUSH list job", 16, 260),
+    ("RPOP list", 1, 88),
+    ("HSET hash field #", 1, 82),
+    ("ZADD zset # member", 1, 98),
 ];
 
 fn grpc_calls() -> [(&'static str, Vec<u8>, u64); 4] {
     let key = || Bytes::from("key");
     [
-        ("/drey.v1.Kv/Put", proto::PutRequest { key: key(), value: key(), ..Default::default() }.encode_to_vec(), 42),
+        ("/drey.v1.Kv/Put", proto::PutRequest { key: key(), value: key(), ..Default::default() }.encode_to_vec(), 45),
         ("/drey.v1.Kv/Get", proto::GetRequest { key: key(), ..Default::default() }.encode_to_vec(), 23),
         (
             "/etcdserverpb.KV/Put",
             etcd::PutRequest { key: key(), value: key(), ..Default::default() }.encode_to_vec(),
-            68,
+            72,
         ),
         ("/etcdserverpb.KV/Range", etcd::RangeRequest { key: key(), ..Default::default() }.encode_to_vec(), 33),
     ]
 }
 
 /// A budget that is too high would hide later additions, so that is a fault too.
-fn check(node: &mut MeasuredNode, what: &str, budget: u64, faults: &mut String, mut call: impl FnMut()) {
+fn check(
+    node: &mut MeasuredNode,
+    what: &str,
+    budget: u64,
+    faults: &mut String,
+    mut prepare: impl FnMut(),
+    mut call: impl FnMut(),
+) {
     let mut lowest = u64::MAX;
     for sample in 1..=SAMPLES_MAX {
+        prepare();
         let allocations = node.count_allocations(what, || (0..CALLS_PER_SAMPLE).for_each(|_| call()));
         lowest = lowest.min((allocations + CALLS_PER_SAMPLE / 2) / CALLS_PER_SAMPLE);
         if sample >= SAMPLES_MIN && lowest <= budget {
@@ -57,7 +68,7 @@ fn check(node: &mut MeasuredNode, what: &str, budget: u64, faults: &mut String, 
         }
     }
     println!("{what}: {lowest}");
-    if !(budget - budget / 25..=budget).contains(&lowest) {
+    if !(budget - budget / 8..=budget).contains(&lowest) {
         writeln!(faults, "{what} makes {lowest} allocations, and its budget is {budget}").unwrap();
     }
 }
@@ -66,10 +77,30 @@ fn check(node: &mut MeasuredNode, what: &str, budget: u64, faults: &mut String, 
 fn redis_commands_keep_their_budgets_of_allocations() {
     let mut node = MeasuredNode::start("--runtime epoll");
     let mut client = Redis(BufReader::new(TcpStream::connect(&node.address).unwrap()));
+    check_commands(&mut node, &mut client);
+    // A grant for the whole bucket must cost nothing.
+    for line in ["ACL SETUSER default >root", "ACL SETUSER app on >app ~* &* +@all", "AUTH app app", "FLUSHDB"] {
+        assert_eq!(client.request(line), "+OK");
+    }
+    check_commands(&mut node, &mut client);
+}
+
+fn check_commands(node: &mut MeasuredNode, client: &mut Redis) {
     let mut faults = String::new();
-    let mut numbers = 0_u64..;
+    let mut numbers = 1_u64..;
+    let client = RefCell::new(client);
     for (command, depth, budget) in COMMANDS {
-        check(&mut node, &format!("{depth} x {command}"), budget, &mut faults, || {
+        // The size of a page changes the count, so each sample begins with the same collections.
+        let prepare = || {
+            if command.contains("key") {
+                return;
+            }
+            let lines =
+                ["DEL list hash zset", "HSET hash field 0", "ZADD zset 0 member", "LPUSH list a b c d e f g h i"];
+            lines.into_iter().for_each(|line| assert!(client.borrow_mut().request(line).starts_with(':')));
+        };
+        check(node, &format!("{depth} x {command}"), budget, &mut faults, prepare, || {
+            let mut client = client.borrow_mut();
             let line = command.replace('#', &numbers.next().unwrap().to_string());
             let first = client.request(&vec![line; depth].join("\r\n"));
             assert!(!first.starts_with('-') && first != "$-1", "{command}: {first}");
@@ -100,7 +131,7 @@ fn grpc_calls_keep_their_budgets_of_allocations() {
             }
             assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
         };
-        check(&mut node, path, budget, &mut faults, || runtime.block_on(call()));
+        check(&mut node, path, budget, &mut faults, || (), || runtime.block_on(call()));
     }
     assert!(faults.is_empty(), "\n{faults}");
 }

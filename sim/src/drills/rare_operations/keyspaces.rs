@@ -113,6 +113,10 @@ fn revoked_lease(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     write(client, KeyspaceWrite::Transaction { transaction, reply_bytes_max: usize::MAX })?;
     client.refuses("leases need their history", ExtendedWrite::SetHistory { keep_ms: None }, "refused")?;
 
+    let writable = [KeyRange::of_key("0".into())].into_iter().collect();
+    let partial = ExtendedWrite::Keyspace(KeyspaceWrite::RevokeWithin { id, keys: writable });
+    client.refuses("revoking a lease needs all its keys", partial, "permission_denied")?;
+
     let is_whole = client.plan.knob(Knob::RemovedKeys).is_none();
     let revoked = write(client, KeyspaceWrite::Revoke { id })?;
     let expected = if is_whole { Outcome::Done } else { Outcome::Unfinished };

@@ -8,6 +8,7 @@ mod functions;
 mod histories;
 mod keyspaces;
 mod protection;
+mod quotas;
 
 use super::cached_replies;
 use super::client::{DrillClient, Stop};
@@ -19,5 +20,6 @@ pub(super) fn rare_operations(client: &mut DrillClient<'_>) -> Result<(), Stop> 
     cached_replies::owners(client)?;
     functions::functions(client)?;
     fields::fields(client)?;
+    quotas::quotas(client)?;
     protection::protection(client)
 }

@@ -30,7 +30,7 @@ use crate::world::shared::Shared;
 pub use self::EffectRunner as Performer;
 
 /// The buckets of workloads that may have a maximum size.
-const BOUNDED_BUCKETS: [&str; 4] = ["hoard", "collections", "queues", "sometimes-history"];
+const BOUNDED_BUCKETS: [&str; 5] = ["hoard", "cache", "collections", "queues", "sometimes-history"];
 
 /// The most effects that are performed after a write of terms and votes before the process ends.
 const EFFECTS_AFTER_PROMISE_MAX: u64 = 6;
@@ -202,7 +202,7 @@ impl EffectRunner<'_> {
             Output::Reply(id, answer) => {
                 // Drills and the workloads with bounded buckets reach other quotas, and judge them.
                 if let Err(Error::QuotaExceeded(why)) = &answer
-                    && !BOUNDED_BUCKETS.iter().any(|name| why.starts_with(&format!("bucket {name:?}")))
+                    && !BOUNDED_BUCKETS.iter().any(|name| why.contains(&format!("bucket {name:?}")))
                     && !self.shared.exchange.drilled.contains_key(&id)
                 {
                     self.shared.check_space_refusal(why);

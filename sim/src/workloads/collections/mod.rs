@@ -2,6 +2,7 @@
 //! remove their bucket. One client exports them, and loads [`copies`]. [`crate::checkers::collections`]
 //! has their model.
 
+pub(crate) mod cache;
 mod copies;
 pub(crate) mod fields;
 pub(crate) mod imports;

@@ -43,6 +43,9 @@ pub struct ImportArgs {
     /// End the import into the bucket that is named in place of the source; its keys stay
     #[arg(long, conflicts_with_all = ["bucket", "dry_run", "resume", "follow", "once", "finish"], help_heading = FOLLOWING)]
     pub(super) abort: bool,
+    /// Copy the users and roles instead of the keys
+    #[arg(long, conflicts_with_all = ["dry_run", "resume", "follow", "once", "finish", "abort"], help_heading = FOLLOWING)]
+    pub(super) users: bool,
     #[command(flatten)]
     pub(super) source: SourceArgs,
 }

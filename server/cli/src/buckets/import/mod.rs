@@ -14,6 +14,7 @@ mod file;
 mod losses;
 mod quiet;
 mod redis;
+mod users;
 mod writer;
 
 use std::io::Write;
@@ -101,6 +102,9 @@ struct Summary {
 }
 
 pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<(), Failure> {
+    if args.users {
+        return Box::pin(users::import(context, &args)).await;
+    }
     if args.abort {
         return abort::run(context, &args.source).await;
     }

@@ -47,7 +47,7 @@ impl Session {
                     replies => self.replies = replies,
                 }
             }
-            // drey evicts no key and no client.
+            // drey evicts no client, and does not record the reads of keys.
             (b"NO-EVICT" | b"NO-TOUCH", [choice]) => choose(choice, &[("ON", ()), ("OFF", ())])?,
             _ => return self.registration.run(call, subcommand, arguments).await,
         }

@@ -49,6 +49,8 @@ impl Session {
         memory.complete();
         let is_on_keys = |invocation: &Invocation<'_>| !matches!(invocation.command.action, Action::Session);
         let (on_keys, others): (Vec<_>, Vec<_>) = transaction.invocations().into_iter().partition(is_on_keys);
+        // The rights may have changed since the commands were queued.
+        on_keys.iter().chain(&others).try_for_each(|invocation| self.check_rights(call, *invocation))?;
         // The reads precede the new options.
         let tracks = |one: &Invocation| one.command.name == "CLIENT" && is(&one.arguments[0], "TRACKING");
         let tracks_late = !on_keys.is_empty() && others.iter().any(tracks);
@@ -62,6 +64,7 @@ impl Session {
             invocations: &on_keys,
             watched: Some(watched),
             unsent_pops: None,
+            follows_pop: std::mem::take(&mut self.has_popped),
         };
         let done = if transaction.is_large() && !on_keys.is_empty() && self.tracking.is_none() {
             let mut encoded = Encoded::of(call, batch).await?;

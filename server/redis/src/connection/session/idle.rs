@@ -79,13 +79,20 @@ impl Session {
     /// Runs a request that may wait for elements.
     pub(crate) async fn block(&mut self, call: &Call, request: &[Bytes], connection: &Connection) {
         let Ok(invocation) = invocation(request) else { return };
+        self.has_popped |= invocation.command.is_pop();
         let Session { bucket, protocol, notices, tracking, registration, .. } = self;
         let invocations = &[invocation];
         if let Some(tracking) = tracking {
             tracking.before(call, bucket, invocations, true).await;
         }
-        let batch =
-            Batch { bucket, protocol: *protocol, invocations, watched: None, unsent_pops: connection.unsent_pops() };
+        let batch = Batch {
+            bucket,
+            protocol: *protocol,
+            invocations,
+            watched: None,
+            unsent_pops: connection.unsent_pops(),
+            follows_pop: false,
+        };
         let tracked = async {
             send_invalidations(tracking, call, connection, *protocol).await;
             Interruption::Close

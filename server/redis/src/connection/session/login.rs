@@ -7,12 +7,16 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use drey_core::Error;
+use drey_service::internal::programs::Denial;
 use drey_service::{Backend, Call};
 
 use super::Session;
-use crate::commands::{Invocation, REDIS_VERSION, integer, invocation, is};
+use crate::access;
+use crate::commands::{Action, Invocation, REDIS_VERSION, integer, invocation, is};
+use crate::connection::acl;
 use crate::connection::clients::checked_name;
 use crate::failover::Mode;
+use crate::node_state::NodeState;
 use crate::refusal::{Refusal, repeat};
 use crate::value::{Protocol, Value};
 
@@ -21,6 +25,8 @@ const CONNECTIONS_PER_GUEST: usize = 4;
 /// A guest holds no memory of the node's budget, so it has only a few short subscriptions.
 const GUEST_SUBSCRIPTIONS_MAX: usize = 32;
 const GUEST_NAME_BYTES_MAX: usize = 64;
+/// How many requests of a pipeline are checked in one step.
+const CHECKED_AHEAD_MAX: usize = 256;
 
 static GUESTS: AtomicUsize = AtomicUsize::new(0);
 
@@ -55,6 +61,34 @@ impl Session {
                 Ok(false)
             }
         }
+    }
+
+    /// Returns the requests before the first one that the client's ACL denies. Fails if there are none.
+    pub(super) fn permitted<'a, 'b>(
+        &self,
+        call: &Call,
+        requests: &'a [&'b [Bytes]],
+    ) -> Result<&'a [&'b [Bytes]], Refusal> {
+        let Some(rights) = call.restrictions(&self.bucket) else { return Ok(requests) };
+        let Ok(first) = invocation(requests[0]) else { return Ok(&requests[..1]) };
+        self.check_rights(call, first)?;
+        // Others run alone anyway.
+        let can_share = |it: Invocation| {
+            let is_on_keys = !matches!(it.command.action, Action::Session) && !it.command.may_block(it.arguments);
+            self.transaction.is_none() && (is_on_keys || it.command.name == "PUBLISH")
+        };
+        let is_permitted = |it: Invocation| can_share(first) && can_share(it) && access::check(&rights, it).is_ok();
+        let more = requests[1..].iter().take_while(|request| invocation(request).is_ok_and(is_permitted));
+        Ok(&requests[..=more.take(CHECKED_AHEAD_MAX).count()])
+    }
+
+    pub(super) fn check_rights(&self, call: &Call, invocation: Invocation) -> Result<(), Refusal> {
+        let Some(rights) = call.restrictions(&self.bucket) else { return Ok(()) };
+        access::check(&rights, invocation).map_err(|denial| {
+            let refusal = access::refusal(&denial);
+            acl::record(call, *denial, if self.transaction.is_some() { "multi" } else { "toplevel" });
+            refusal
+        })
     }
 
     fn is_for_guests(&self, Invocation { command, arguments }: Invocation) -> bool {
@@ -149,14 +183,27 @@ fn is_stranger(call: &Call) -> bool {
 
 /// `AUTH`. The password can be a token. In a cluster without tokens, the default user can use any
 /// password, as in Redis.
-pub(super) async fn authenticate(call: &Call, user: Option<&Bytes>, password: &Bytes) -> Result<(), Refusal> {
+pub(in crate::connection) async fn authenticate(
+    call: &Call,
+    user: Option<&Bytes>,
+    password: &Bytes,
+) -> Result<(), Refusal> {
     const WRONG: Refusal = Refusal::new("WRONGPASS invalid username-password pair or user is disabled.");
     let name = user.filter(|user| *user != "default" && !user.is_empty()).map(|user| &user[..]);
-    if call.has_identities() {
+    // Users can log in before the cluster requires that.
+    if call.has_identities() || name.is_some() || call.backend().access().identities().user("default").is_some() {
         let token = call.token_for(name.unwrap_or(b"default"), password).await?;
         return call.log_in(name, token.as_ref().map_or(password, |token| token.as_bytes())).map_err(
             |error| match error {
-                Error::Unauthenticated(_) => WRONG,
+                Error::Unauthenticated(_) => {
+                    let denial = Denial {
+                        reason: "auth".into(),
+                        object: "AUTH".into(),
+                        user: repeat(name.unwrap_or(b"default")),
+                    };
+                    NodeState::of(call.backend()).denials.add(denial, "toplevel", call.caller().address());
+                    WRONG
+                }
                 error => error.into(),
             },
         );
@@ -166,7 +213,9 @@ pub(super) async fn authenticate(call: &Call, user: Option<&Bytes>, password: &B
             "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
              configuration is correct?",
         )),
-        Some(_) if name.is_none() => Ok(()),
-        Some(_) => Err(WRONG),
+        Some(_) => {
+            call.caller().forget_token();
+            Ok(())
+        }
     }
 }

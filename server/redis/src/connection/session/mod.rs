@@ -9,6 +9,7 @@ mod exec;
 mod idle;
 mod login;
 
+use super::acl;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::{BucketName, Key};
@@ -20,7 +21,7 @@ use drey_service::Call;
 use drey_service::internal::kv;
 use std::sync::Arc;
 
-use crate::commands::describe::{acl, describe};
+use crate::commands::describe::describe;
 use crate::commands::{Action, Invocation, REDIS_VERSION, invocation, is, time};
 use crate::connection::batch::{self, Batch};
 use crate::connection::calls::{self, Monitor};
@@ -44,7 +45,8 @@ use crate::questions::Topic;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
 use client::Replies;
-use login::{Guest, authenticate};
+use login::Guest;
+pub(super) use login::authenticate;
 
 /// The commands that a node without a majority answers, so that an operator can look at it.
 const WITHOUT_MAJORITY: [&str; 5] = ["AUTH", "HELLO", "CLIENT", "INFO", "QUIT"];
@@ -76,6 +78,8 @@ pub(crate) struct Session {
     replies: Replies,
     /// Whether it has introduced itself as a replica, which would load one dump after the other.
     is_replica: bool,
+    /// Whether it has sent a pop since its last transaction.
+    has_popped: bool,
 }
 
 impl Session {
@@ -100,6 +104,7 @@ impl Session {
             service: None,
             replies: Replies::All,
             is_replica: false,
+            has_popped: false,
             shared,
         };
         (session, aborted)
@@ -161,6 +166,14 @@ impl Session {
                 self.has_ended = is_relied_on && matches!(error, Error::NotReady(_));
                 self.note_refusal(&requests[0][0]);
                 connection.reply(call, self.protocol, [&Value::Error(error.into())]);
+                return 1;
+            }
+        };
+        let requests = match self.permitted(call, requests) {
+            Ok(requests) => requests,
+            Err(refusal) => {
+                self.note_refusal(&requests[0][0]);
+                connection.reply(call, self.protocol, [&Value::Error(refusal)]);
                 return 1;
             }
         };
@@ -250,7 +263,15 @@ impl Session {
                 Box::pin(tracking.before(call, &self.bucket, &invocations, false)).await;
             }
             let unsent_pops = connection.unsent_pops();
-            let batch = Batch { bucket: &self.bucket, protocol, invocations: &invocations, watched: None, unsent_pops };
+            let batch = Batch {
+                bucket: &self.bucket,
+                protocol,
+                invocations: &invocations,
+                watched: None,
+                unsent_pops,
+                follows_pop: false,
+            };
+            self.has_popped |= invocations.last().is_some_and(|last| last.command.is_pop());
             batch::run(call, batch, reply).await;
             if let Some(tracking) = &mut self.tracking {
                 tracking.after(&self.bucket, &invocations);
@@ -352,6 +373,8 @@ impl Session {
         call: &Call,
         Invocation { command, arguments }: Invocation<'_>,
     ) -> Result<Value, Refusal> {
+        // An earlier command of a transaction may have been a login.
+        self.check_rights(call, Invocation { command, arguments })?;
         match command.name {
             _ if command.syntax.contains("subcommand") && matches!(arguments, [word] if is(word, "HELP")) => {
                 let usage = Value::Status(format!("{} {}", command.name, command.syntax));
@@ -387,7 +410,7 @@ impl Session {
             }
             "PUBSUB" => publish::describe(call, &self.bucket, &arguments[0], &arguments[1..]).await,
             "CLIENT" => self.client(call, &arguments[0], &arguments[1..]).await,
-            "ACL" => acl(&arguments[0], &arguments[1..], call.permissions()?.name),
+            "ACL" => acl::run(call, &self.bucket, &arguments[0], &arguments[1..]).await,
             "SENTINEL" => {
                 if let [_, name] = arguments {
                     self.service = self.shared.failover.remember_name(name);
@@ -416,12 +439,12 @@ impl Session {
             "COPY" => moves::copy(call, &self.bucket, arguments).await,
             "COMMAND" => describe(arguments),
             "CONFIG" if is(&arguments[0], "GET") && arguments.len() > 1 => {
-                info::settings(self.mode, &arguments[1..]).await
+                info::settings(self.mode, info::eviction_policy(call, &self.bucket).await, &arguments[1..]).await
             }
             "CONFIG" if is(&arguments[0], "SET") => info::set(&arguments[1..]),
             "CONFIG" => Err(Refusal::limit("only CONFIG GET and CONFIG SET are supported")),
             "INFO" if self.mode == Mode::Sentinel => sentinel::info(call).await,
-            "INFO" => info::info(call, self.mode, arguments).await,
+            "INFO" => info::info(call, self.mode, &self.bucket, arguments).await,
             "DBSIZE" => keyspace::size(call, &self.bucket).await,
             "SCAN" => keyspace::scan_step(call, &self.bucket, arguments).await,
             "KEYS" => keyspace::keys(call, &self.bucket, &arguments[0]).await,

@@ -7,6 +7,7 @@ use drey_service::budgets::client::SMALL_REPLY_BYTES_MAX;
 use drey_service::{Call, TimeSlice};
 use futures_lite::future;
 
+use crate::access::channels::may_receive;
 use crate::connection::output::Connection;
 use crate::hub::{Delivery, Subscriber, Subscription};
 use crate::value::{Protocol, Value};
@@ -46,7 +47,14 @@ impl Subscriber {
                 && self.queue().next_bytes().is_some_and(|next| bytes == 0 || next <= SMALL_REPLY_BYTES_MAX)
                 && let Some(delivery) = self.queue().pop()
             {
-                let Some(message) = delivery.value(call) else { return Ok(0) };
+                let Some(message) = delivery.value(call) else {
+                    if call.restrictions(&delivery.message.bucket).is_none() {
+                        return Ok(0);
+                    }
+                    // It has this channel only in another bucket.
+                    bytes += Value::FRAME_BYTES;
+                    continue;
+                };
                 bytes += message.bytes();
                 connection.push(call, protocol, [&message]);
             }
@@ -67,8 +75,11 @@ impl Subscriber {
 impl Delivery {
     /// Returns the message, unless the client has lost its permission.
     fn value(&self, call: &Call) -> Option<Value> {
-        call.may(Permission::Read, &self.message.bucket).ok()?;
-        Some(self.subscription.message(&self.message.channel, &self.message.text))
+        let is_allowed = match call.restrictions(&self.message.bucket) {
+            Some(rights) => may_receive(&rights, &self.message.channel),
+            None => call.may(Permission::Read, &self.message.bucket).is_ok(),
+        };
+        is_allowed.then(|| self.subscription.message(&self.message.channel, &self.message.text))
     }
 }
 

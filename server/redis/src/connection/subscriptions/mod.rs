@@ -18,17 +18,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::mem::discriminant;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::limits::{BUCKET_NAME_BYTES_MAX, KEY_BYTES_MAX};
 use drey_core::name::BucketName;
 use drey_core::system::Permission;
+use drey_io::runtime;
+use drey_service::Backend;
 use drey_service::budgets::Resource;
 use drey_service::pattern::Pattern;
 use drey_service::{Call, TimeSlice};
 use futures_lite::future;
 
+use crate::access::channels::may_subscribe;
 use crate::commands::{Command, Invocation};
 use crate::connection::output::Connection;
 use crate::feed::present;
@@ -48,6 +52,8 @@ const NAME_BYTES_MAX: usize = 64 << 10;
 /// About the memory of a subscription, and of its interest in one bucket, without their names.
 const SUBSCRIPTION_BYTES: usize = 1 << 10;
 const INTEREST_BYTES: usize = 512;
+/// How soon an idle subscriber is disconnected after it has lost a channel. Each message is checked, too.
+const RIGHTS_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The longest channel of any kind. That of a notification has a bucket and a key.
 const LONGEST_CHANNEL_BYTES: usize = "__keyspace@__:".len() + BUCKET_NAME_BYTES_MAX + KEY_BYTES_MAX;
@@ -80,6 +86,10 @@ pub(crate) struct Subscriptions {
     names: BTreeSet<Subscription>,
     subscriber: Subscriber,
     notifications: Notifications,
+    /// The bucket whose grants allow the subscriptions.
+    bucket: Option<BucketName>,
+    /// The number of changes of members and users at the last check of those grants.
+    checked_changes: u64,
 }
 
 impl Subscriptions {
@@ -88,6 +98,8 @@ impl Subscriptions {
             names: BTreeSet::new(),
             subscriber: Subscriber::new(hub),
             notifications: Notifications::default(),
+            bucket: None,
+            checked_changes: 0,
         })
     }
 
@@ -212,7 +224,10 @@ impl Subscriptions {
             match denied.filter(|_| !gets_messages) {
                 _ if interests.len() > before => {}
                 Some(error) => return Err(error.into()),
-                None => call.require(Permission::Read, bucket, "subscribe")?,
+                None => {
+                    // The session has checked the channels of a restricted user.
+                    call.require_or(Permission::Read, bucket, "subscribe", |_| true)?;
+                }
             }
             entries.push((subscription.clone(), entry));
         }
@@ -235,8 +250,12 @@ impl Subscriptions {
                 new_watches.push(BucketWatch::new(call, interest.bucket().clone(), interest.start)?);
             }
         }
+        // Without privileges, it would count as a caller with all rights.
+        call.authenticate()?;
         let message_memory = call.client().hold_nothing(Resource::MessageBytes);
-        self.subscriber.add(entries, call.owner(), call.permissions()?.grants, message_memory)?;
+        self.subscriber.add(entries, call.owner(), call.privileges(), message_memory)?;
+        self.bucket =
+            (call.restrictions(bucket).is_some() || call.may(Permission::Read, bucket).is_ok()).then(|| bucket.clone());
         self.notifications.watches.extend(new_watches);
         for (subscription, interest) in interests {
             let watch = self.notifications.watches.iter_mut().find(|watch| watch.listener.bucket == *interest.bucket());
@@ -247,11 +266,38 @@ impl Subscriptions {
 
     /// Sends messages and notifications. Returns only if the connection must end.
     pub(crate) async fn send(&mut self, call: &Call, connection: &Connection, protocol: Protocol) -> io::Result<usize> {
-        future::or(
-            self.notifications.send(call, connection, protocol),
-            self.subscriber.send_messages(call, connection, protocol),
-        )
-        .await
+        while self.has_rights(call) {
+            let checked_changes = self.checked_changes;
+            let changed = async {
+                while call.backend().member_changes() == checked_changes {
+                    if call.is_open() { future::pending().await } else { runtime::sleep(RIGHTS_CHECK_INTERVAL).await }
+                }
+                None
+            };
+            let sent = future::or(
+                self.notifications.send(call, connection, protocol),
+                self.subscriber.send_messages(call, connection, protocol),
+            );
+            if let Some(ended) = future::or(changed, async { Some(sent.await) }).await {
+                return ended;
+            }
+        }
+        Ok(0)
+    }
+
+    /// Follows a change of the client's rights. Returns false if it has lost one of its channels.
+    fn has_rights(&mut self, call: &Call) -> bool {
+        let changes = call.backend().member_changes();
+        let is_same = std::mem::replace(&mut self.checked_changes, changes) == changes;
+        let (Some(bucket), false) = (&self.bucket, is_same) else { return true };
+        let is_allowed = match call.restrictions(bucket) {
+            Some(rights) => {
+                self.names.iter().all(|it| may_subscribe(&rights, it.name(), matches!(it, Subscription::Pattern(_))))
+            }
+            None => call.may(Permission::Read, bucket).is_ok(),
+        };
+        let memory = call.client().hold_nothing(Resource::MessageBytes);
+        is_allowed && self.subscriber.add(Vec::new(), call.owner(), call.privileges(), memory).is_ok()
     }
 }
 

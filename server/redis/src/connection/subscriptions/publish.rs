@@ -7,6 +7,7 @@ use drey_core::system::Permission;
 use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::{Call, TimeSlice};
 
+use crate::access::channels::{may_publish, may_receive};
 use crate::commands::is;
 use crate::extension::ask_all;
 use crate::hub::{CHANNEL_BYTES_MAX, Space, check_channel, check_published};
@@ -38,7 +39,9 @@ pub(crate) async fn publish(call: &Call, bucket: &BucketName, space: Space, pair
 }
 
 async fn publish_part(call: &Call, bucket: &BucketName, space: Space, pairs: &[Bytes]) -> Result<Vec<u32>, Refusal> {
-    call.require(Permission::Write, bucket, "publish")?;
+    call.require_or(Permission::Write, bucket, "publish", |rights| {
+        pairs.iter().step_by(2).all(|it| may_publish(rights, it))
+    })?;
     check_published(&pairs[0], &pairs[1])?;
     let topic = if space == Space::Plain { Topic::Publish } else { Topic::ShardPublish };
     Ok(ask_all(call, topic, bucket, pairs.to_vec()).await?.counts)
@@ -59,7 +62,9 @@ pub(crate) async fn describe(
     subcommand: &Bytes,
     names: &[Bytes],
 ) -> Result<Value, Refusal> {
-    call.require(Permission::Read, bucket, "pubsub")?;
+    call.require_or(Permission::Read, bucket, "pubsub", |_| true)?;
+    let rights = call.restrictions(bucket);
+    let is_visible = |name: &Bytes| rights.as_ref().is_none_or(|rights| may_receive(rights, name));
     names.iter().try_for_each(|name| check_channel(name))?;
     let ask = |topic| ask_all(call, topic, bucket, names.to_vec());
     // Each node answers with a list of names.
@@ -69,7 +74,10 @@ pub(crate) async fn describe(
     let reply = match (subcommand.to_ascii_uppercase().as_slice(), names) {
         (name @ (b"NUMSUB" | b"SHARDNUMSUB"), _) => {
             let topic = if name == b"NUMSUB" { Topic::Subscribers } else { Topic::ShardSubscribers };
-            let counts = names.iter().cloned().zip(ask(topic).await?.counts);
+            let counts = names
+                .iter()
+                .zip(ask(topic).await?.counts)
+                .map(|(name, count)| (name.clone(), if is_visible(name) { count } else { 0 }));
             Value::Array(counts.flat_map(|(name, count)| [Value::Bytes(name), Value::Integer(count.into())]).collect())
         }
         (name @ (b"CHANNELS" | b"SHARDCHANNELS"), [] | [_]) => {
@@ -77,9 +85,11 @@ pub(crate) async fn describe(
             if found.counts.iter().any(|failed| *failed > 0) {
                 return Err(Refusal::limit("the search would take too long: use a pattern with a longer beginning"));
             }
-            Value::Array(found.names.into_iter().map(Value::Bytes).collect())
+            Value::Array(found.names.into_iter().filter(is_visible).map(Value::Bytes).collect())
         }
-        (b"NUMPAT", []) => Value::Integer(ask(Topic::Patterns).await?.names.len() as i64),
+        (b"NUMPAT", []) => {
+            Value::Integer(ask(Topic::Patterns).await?.names.into_iter().filter(is_visible).count() as i64)
+        }
         (b"CHANNELS" | b"SHARDCHANNELS" | b"NUMPAT", _) => return Err(Refusal::arity("pubsub")),
         _ => return Err(Refusal::unknown_subcommand("PUBSUB", subcommand)),
     };

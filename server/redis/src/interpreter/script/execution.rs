@@ -13,11 +13,12 @@ use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use mlua::{BorrowedBytes, MultiValue};
 
 use super::{memory, steps};
+use crate::access;
 use crate::commands::{Action, Command, Stop, refuse_unknown, time};
 use crate::doubles::redis_text;
 use crate::hub::{self, Space};
 use crate::interpreter::context::Context;
-use crate::interpreter::context::check_memory;
+use crate::interpreter::context::{check_memory, check_trespass};
 use crate::interpreter::listing;
 use crate::interpreter::time_limit::TimeLimit;
 use crate::refusal::Refusal;
@@ -103,7 +104,8 @@ impl Execution {
 
     /// `redis.pcall`, of a script whose own values take `used_bytes`.
     pub(super) fn call(&mut self, arguments: &MultiValue, used_bytes: usize) -> mlua::Result<Value> {
-        let reply = match strings(arguments).map_err(Stop::from).and_then(|strings| self.run_command(&strings)) {
+        let reply = strings(arguments).map_err(Stop::from).and_then(|strings| self.run_command(&strings));
+        let reply = match check_trespass(&mut self.view).map_err(Stop::from).and(reply) {
             // One value can be in a reply thousands of times.
             Ok(reply) if reply.bytes() > memory::bytes_max() => {
                 Value::Error(Refusal::limit("the reply is larger than the memory of a script"))
@@ -137,6 +139,10 @@ impl Execution {
         let command = Command::find(name).ok_or_else(|| refuse_unknown(name, arguments))?;
         command.check_arity(arguments)?;
         let Execution { context, view, .. } = self;
+        if let Err(denial) = context.check(command, arguments) {
+            let why = access::explain(context.denial.insert(denial), false);
+            return Err(Refusal::error(format_args!("ACL failure in script: {why}")).into());
+        }
         match (command.name, &command.action) {
             ("PUBLISH" | "SPUBLISH", _) | (_, Action::Plan(_) | Action::Update(_)) if self.is_read_only => {
                 Err(Refusal::new("ERR Write commands are not allowed from read-only scripts.").into())
@@ -145,7 +151,9 @@ impl Execution {
                 context.run(command, arguments, view)
             }
             ("PUBLISH" | "SPUBLISH", _) => {
-                context.require(Permission::Write)?;
+                if context.rights.is_none() {
+                    context.require(Permission::Write)?;
+                }
                 hub::check_published(&arguments[0], &arguments[1])?;
                 let space = Space::of_command(command.name);
                 let Published { plain, sharded } = &mut context.published;

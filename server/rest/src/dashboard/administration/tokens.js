@@ -13,7 +13,7 @@ const FIRST =
 export function tokenTable(tokens) {
   const none = "There are no tokens: everybody whom the nodes serve may use all buckets.";
   if (!tokens.length) return h("p", { class: "empty" }, none);
-  const row = ({ name, admin, grants, certificate, expires_ms }) =>
+  const row = ({ name, admin, grants, roles, certificate, expires_ms, disabled }) =>
     h(
       "tr",
       { "data-key": name },
@@ -23,11 +23,11 @@ export function tokenTable(tokens) {
         {},
         admin
           ? "everything"
-          : grants.length
-            ? grants.map((grant, place) => [place > 0 && ", ", h("code", {}, grant)])
+          : grants.length + roles.length
+            ? [...grants, ...roles.map((role) => `role ${role}`)].map((it, at) => [at > 0 && ", ", h("code", {}, it)])
             : "see the state of the cluster",
       ),
-      h("td", { class: "optional" }, expires_ms ? moment(expires_ms) : "never"),
+      h("td", { class: "optional" }, disabled ? "disabled" : expires_ms ? moment(expires_ms) : "never"),
       h("td", { class: "actions" }, h("button", { class: "small", onclick: () => revoke(name) }, "Revoke")),
     );
   const head = ["Name", "May", "Expires"].map((title) =>
@@ -54,8 +54,8 @@ export async function createToken(isFirst) {
       !isFirst &&
         field(
           "Grants",
-          h("input", { name: "grants", autocomplete: "off", placeholder: "app-*:write users:read" }),
-          "Buckets and what may be done with them: read, write or admin.",
+          h("input", { name: "grants", autocomplete: "off", placeholder: "app-*:write config/web/*:read" }),
+          "Buckets or prefixes, and what may be done with them: read, write or admin.",
         ),
       !isFirst && check("Administrator", { name: "admin" }, "May do everything."),
       !isFirst &&

@@ -2,14 +2,14 @@
 // `#/data/fruits?prefix=a&split=%2F&key=apple`.
 
 import { get } from "../parts/api.js";
-import { may } from "../parts/caller.js";
+import { grantedPrefix, may } from "../parts/caller.js";
 import { Changes } from "../parts/changes.js";
 import { h, icon, notice, render, replace } from "../parts/dom.js";
 import { onKey } from "../parts/keyboard.js";
 import { isGone, showError } from "../parts/problem.js";
 import { repeat } from "../parts/repeat.js";
 import { findDeleted } from "./deleted.js";
-import { createKey, deleteByPrefix, dropBucket } from "./dialogs.js";
+import { changeBucket, createKey, deleteByPrefix, dropBucket } from "./dialogs.js";
 import { showEntry } from "./entry.js";
 import { decode, encode, encodeText, printable, textOf } from "./keys.js";
 import { commonDelimiter, DELIMITERS, isPattern } from "./ranges.js";
@@ -33,7 +33,8 @@ function stateOf({ prefix = "", split, key = null }) {
 
 /** Shows a bucket. Returns a function that applies the parameters of later links. */
 export function showBucket(main, signal, bucket, query) {
-  const state = stateOf(query);
+  const granted = grantedPrefix(bucket);
+  const state = stateOf({ prefix: granted, ...query });
   const go = (key) => (location.hash = linkTo(bucket, { ...state, key }));
   const tree = new Tree({ bucket, signal, select: go });
   const entry = h("section", { class: "panel entry", "aria-label": "Key" });
@@ -101,6 +102,7 @@ export function showBucket(main, signal, bucket, query) {
     historyTools,
     mayWrite && h("button", { onclick: create }, "New key"),
     mayWrite && h("button", { onclick: removeAll }, "Delete keys"),
+    may("admin", bucket) && h("button", { onclick: () => changeBucket(bucket) }, "Limits"),
     may("admin", bucket) && h("button", { onclick: () => dropBucket(bucket) }, "Drop the bucket"),
   ];
   const path = h("h1", {}, h("a", { href: "#/data" }, "Buckets"), h("span", { class: "soft" }, " / "), bucket);
@@ -123,12 +125,12 @@ export function showBucket(main, signal, bucket, query) {
       if (isPattern(state.prefix)) return;
       return tree.refresh().catch((error) => isGone(error) && showError(tree.element, error));
     }
-    changes = new Changes(bucket, {});
+    changes = new Changes(bucket, granted ? { prefix: granted } : {});
     await showKeys({ split: state.split ?? (await commonDelimiter(bucket, signal).catch(() => DELIMITERS[0])) });
   });
 
   return ({ query: next }) => {
-    const { prefix, split = state.split, key } = stateOf(next);
+    const { prefix, split = state.split, key } = stateOf({ prefix: granted, ...next });
     if (prefix !== state.prefix || split !== state.split) showKeys({ prefix, split });
     if (key !== state.key) showKey(key);
   };

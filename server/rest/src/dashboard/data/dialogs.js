@@ -1,9 +1,9 @@
 // The dialogs to create and delete buckets and keys.
 
-import { ask, send } from "../parts/api.js";
-import { dialog, field } from "../parts/dialog.js";
+import { ask, get, send } from "../parts/api.js";
+import { check, dialog, field } from "../parts/dialog.js";
 import { h, notice, render } from "../parts/dom.js";
-import { count, counted, milliseconds, TTL_PATTERN } from "../parts/format.js";
+import { bytes, count, counted, duration, milliseconds, TTL_PATTERN } from "../parts/format.js";
 import { Conflict, write } from "./entries.js";
 import { encodeText, printable } from "./keys.js";
 import { countKeys, deleteKeys } from "./ranges.js";
@@ -38,6 +38,38 @@ export function createBucket() {
       await send("PUT", `v1/buckets/${name}`, { ...body, history_ms: milliseconds(history) });
       notice(`Created ${name}`);
       location.hash = `#/data/${name}`;
+    },
+  });
+}
+
+/**
+ * Changes the limits of a bucket. An empty field keeps its setting.
+ * @param {string} name
+ */
+export async function changeBucket(name) {
+  const { default_ttl_ms, max_bytes, evicts = false } = await get(`v1/buckets/${name}`);
+  const ttl = { name: "ttl", pattern: `0|${TTL_PATTERN}`, autocomplete: "off" };
+  const size = { name: "size", type: "number", min: 0, placeholder: max_bytes ? bytes(max_bytes) : "no limit" };
+  return dialog({
+    title: `Limits of ${name}`,
+    fields: [
+      field(
+        "New keys expire after",
+        h("input", { ...ttl, placeholder: default_ttl_ms ? duration(default_ttl_ms) : "never" }),
+        "For example 7d, or 0 for never.",
+      ),
+      field("Maximum size in MiB", h("input", size), "0 removes the limit."),
+      check(
+        "Evict keys when it is full",
+        { name: "evict", checked: evicts },
+        "Only keys whose TTL a client has set, which can include Redis locks.",
+      ),
+    ],
+    label: "Save",
+    action: async ({ ttl, size, evict }) => {
+      const body = { default_ttl_ms: milliseconds(ttl), max_bytes: size ? Number(size) * MIB : undefined };
+      await send("PATCH", `v1/buckets/${name}`, { ...body, evicts: Boolean(evict) });
+      notice(`Changed the limits of ${name}`);
     },
   });
 }

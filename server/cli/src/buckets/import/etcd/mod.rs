@@ -12,6 +12,7 @@ mod renewals;
 mod source;
 mod survey;
 mod target;
+pub(super) mod users;
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -10,8 +10,7 @@ use super::target;
 use crate::buckets::import::Losses;
 use crate::{Context, Exit, Failure};
 
-pub(super) const HAS_USERS: &str = "users and roles are not copied: `drey token create` takes their passwords, and \
-                                    its grants are for whole keyspaces";
+pub(super) const HAS_USERS: &str = "users and roles are not copied: `drey import --users etcd://HOST` does that";
 
 #[derive(Default, Serialize)]
 pub(super) struct Survey {

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use drey_client::proto::import_request::{Key, Lease, Step};
 use drey_client::proto::{ImportRequest, ImportResponse};
 use drey_client::{Bucket, Error};
+use drey_core::internal::access::KeyGrant;
 use drey_etcd_api::KeyValue;
-use drey_service::keyspace::{DEFAULT_NAME, name_for};
+use drey_service::keyspace::{DEFAULT_NAME, name_among};
 use serde_json::json;
 
 use crate::buckets::import::{BATCH_BYTES_MAX, BATCH_ROWS_MAX, Losses, SourceArgs, TIMEOUT_MIN, say};
@@ -132,7 +133,10 @@ async fn identities_elsewhere(context: &Context, bucket: &str) -> BTreeMap<Strin
     let tokens = context.client.list_tokens().await.unwrap_or_default();
     let keyspaces = tokens.iter().filter(|token| !token.grants.is_empty()).map(|token| {
         let grants: Vec<_> = token.grants.iter().filter_map(|grant| grant.parse().ok()).collect();
-        (printable(token.name.as_bytes()), printable(name_for(&grants).as_bytes()))
+        (
+            printable(token.name.as_bytes()),
+            printable(name_among(grants.iter().filter_map(|grant: &KeyGrant| grant.buckets.only_name())).as_bytes()),
+        )
     });
     keyspaces.filter(|(_, keyspace)| keyspace != bucket).collect()
 }

@@ -1,7 +1,7 @@
 //! What the owner of a Redis must know before the switch, and after it.
 
 use bytes::Bytes;
-use drey_core::system::{Grant, Permission};
+use drey_core::internal::access::KeyGrant;
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString};
 
 use super::databases::Databases;
@@ -30,17 +30,17 @@ pub(super) fn other_databases(topology: &Topology, databases: &Databases) -> Vec
 pub(super) fn differences(context: &Context, link: &mut Link) -> Result<Vec<String>, Failure> {
     let (info, mut notes) = (link.info("INFO all")?.unwrap_or_default(), Vec::new());
     if !matches!(info.get("maxmemory"), "" | "0") && info.get("maxmemory_policy") != "noeviction" {
-        notes.push("Redis evicts keys, and drey does not: give them times to live".to_owned());
+        notes.push(
+            "Redis evicts keys, and drey only those with a TTL, after `drey update BUCKET --max-bytes SIZE --evict`"
+                .to_owned(),
+        );
     }
     if let Array(users) = link.try_ask("ACL USERS")? {
         let names =
             users.iter().filter_map(|user| if let BulkString(name) = user { Some(printable(name)) } else { None });
         let names: Vec<String> = names.filter(|name| name != "default" || !link.server.login.is_empty()).collect();
         if !names.is_empty() {
-            notes.push(format!(
-                "users are not copied, and `drey token create` takes their passwords: {}",
-                names.join(", ")
-            ));
+            notes.push(format!("users are not copied without --users: {}", names.join(", ")));
         }
     }
     let served = info.0.keys().filter_map(|name| name.strip_prefix("cmdstat_")?.split('|').next());
@@ -77,10 +77,10 @@ pub(super) async fn settings(context: &Context, targets: &[(u32, String)]) -> Ve
             None => format!("programs find bucket `{bucket}` at {url}, after `SELECT {bucket}`"),
         });
         let may_write =
-            |grant: &String| grant.parse().is_ok_and(|grant: Grant| grant.allows(Permission::Write, bucket));
-        let others = tokens
-            .iter()
-            .filter(|token| !token.admin && !token.grants.is_empty() && !token.grants.iter().any(may_write));
+            |grant: &String| grant.parse().is_ok_and(|it: KeyGrant| it.level.writes() && it.buckets.contains(bucket));
+        let others = tokens.iter().filter(|token| {
+            !token.admin && token.roles.is_empty() && !token.grants.is_empty() && !token.grants.iter().any(may_write)
+        });
         lines.extend(
             others.map(|token| format!("`{}` lacks the grant `{bucket}:write`", printable(token.name.as_bytes()))),
         );

@@ -17,6 +17,7 @@ mod rdb;
 mod scan;
 mod topology;
 mod url;
+pub(super) mod users;
 
 use std::fs::File;
 

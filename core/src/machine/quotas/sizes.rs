@@ -13,8 +13,11 @@ use crate::archive::is_unfinished;
 use crate::limits::HISTORY_PER_BOUND;
 use crate::machine::Machine;
 use crate::machine::keys::{DataPrefix, Generation};
+use crate::machine::quotas::eviction::Evictable;
 use crate::machine::record::{Bucket, ValueRecord, damaged};
 use crate::name::{BucketName, KeyRange};
+use crate::operation::needs::SpaceNeeded;
+use crate::operation::typed::Command;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::Version;
 
@@ -32,7 +35,7 @@ pub struct BucketBound {
 
 /// The sizes of the buckets that have a bound, by data version.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Sizes {
+pub(in crate::machine) struct Sizes {
     by_bucket: BTreeMap<Version, Size>,
 }
 
@@ -42,6 +45,9 @@ struct Size {
     bytes: u64,
     /// The key of the store at which counting continues. None: all keys are counted.
     next: Option<Bytes>,
+    /// The size after the last write that has added data in the usual way. None until that write is counted.
+    accepted_bytes: Option<u64>,
+    evictable: Evictable,
 }
 
 impl Size {
@@ -52,9 +58,28 @@ impl Size {
 
 impl Machine {
     /// Returns the data versions whose sizes count against a bound.
-    pub(super) fn bounded_data_versions(&self) -> BTreeSet<Version> {
+    pub(in crate::machine) fn bounded_data_versions(&self) -> BTreeSet<Version> {
         let bounded = self.buckets.iter().filter(|(_, bucket)| bucket.max_bytes.is_some());
         bounded.flat_map(|(name, bucket)| self.data_versions(name, bucket)).collect()
+    }
+
+    /// Begins to count the buckets that have got a bound, and forgets those that have lost theirs.
+    pub(in crate::machine) fn count_bounded_buckets(&mut self) {
+        let mut sizes = Sizes::uncounted(self.bounded_data_versions(), self.generation());
+        self.sizes.by_bucket.retain(|data_version, _| sizes.by_bucket.contains_key(data_version));
+        sizes.by_bucket.append(&mut self.sizes.by_bucket);
+        self.sizes = sizes;
+    }
+
+    /// Notes a write that is about to be applied. The reserve of workers lies above all data that others have added.
+    pub(in crate::machine) fn note_write(&mut self, command: &Command) {
+        if !self.sizes.by_bucket.is_empty()
+            && let Some(bucket) = self.buckets.get(&command.bucket).filter(|bucket| bucket.max_bytes.is_some())
+            && !self.histories.contains_key(&command.bucket)
+            && command.write.space_needed() == SpaceNeeded::InBucket
+        {
+            self.sizes.renew_reserve(bucket.data_version());
+        }
     }
 
     /// Returns the buckets with a bound.
@@ -66,7 +91,8 @@ impl Machine {
             let (max_bytes, history) = (bucket.max_bytes?, self.histories.get(name));
             let size = |version| self.sizes.by_bucket.get(&version).map_or(0, |size| size.bytes);
             let past = history.map_or(0, |it| it.bytes.saturating_add(it.former_data_versions().map(size).sum()));
-            let is_full = size(bucket.data_version()).max(past / HISTORY_PER_BOUND) >= max_bytes;
+            let present = size(bucket.data_version()).saturating_sub(self.eviction_slack(name, bucket));
+            let is_full = present.max(past / HISTORY_PER_BOUND) >= max_bytes;
             // A restore passes through all past states, and writes each current key once more. The
             // last parts of a collection may add nothing to its size.
             let may_exceed = history.is_some() || self.heaps.contains_key(&bucket.data_version());
@@ -79,30 +105,54 @@ impl Machine {
 
 impl Sizes {
     /// Returns the sizes for a state of which nothing is counted yet.
-    pub(super) fn uncounted(data_versions: BTreeSet<Version>, generation: Generation) -> Sizes {
-        let size = |data_version| (data_version, Size { bytes: 0, next: Some(generation.data(data_version).key(&[])) });
+    pub(in crate::machine) fn uncounted(data_versions: BTreeSet<Version>, generation: Generation) -> Sizes {
+        let size = |data_version| {
+            (data_version, Size { next: Some(generation.data(data_version).key(&[])), ..Size::default() })
+        };
         Sizes { by_bucket: data_versions.into_iter().map(size).collect() }
     }
 
     /// Adds a bucket that is empty.
-    pub(super) fn add_empty(&mut self, bucket: &Bucket) {
+    pub(in crate::machine) fn add_empty(&mut self, bucket: &Bucket) {
         if bucket.max_bytes.is_some() {
             self.by_bucket.insert(bucket.data_version(), Size::default());
         }
     }
 
+    pub(super) fn renew_reserve(&mut self, data_version: Version) {
+        self.by_bucket.entry(data_version).and_modify(|size| size.accepted_bytes = None);
+    }
+
+    /// Returns the sizes above which the reserves of workers begin.
+    pub(in crate::machine) fn reserves(&self) -> BTreeMap<Version, u64> {
+        self.by_bucket.iter().map(|(version, size)| (*version, size.accepted_bytes.unwrap_or(size.bytes))).collect()
+    }
+
+    /// Returns the size that was counted so far.
+    pub(super) fn at_least(&self, data_version: Version) -> u64 {
+        self.by_bucket.get(&data_version).map_or(0, |size| size.bytes)
+    }
+
+    pub(super) fn evictable(&self, data_version: Version) -> Evictable {
+        self.by_bucket.get(&data_version).map_or(Evictable::Nothing, |size| size.evictable)
+    }
+
+    pub(in crate::machine) fn set_evictable(&mut self, data_version: Version, evictable: Evictable) {
+        self.by_bucket.entry(data_version).and_modify(|size| size.evictable = evictable);
+    }
+
     /// Forgets a bucket.
-    pub(super) fn forget(&mut self, data_version: Version) {
+    pub(in crate::machine) fn forget(&mut self, data_version: Version) {
         self.by_bucket.remove(&data_version);
     }
 
     /// Returns whether these are the sizes of exactly those data versions.
-    pub(super) fn are_of(&self, data_versions: &BTreeSet<Version>) -> bool {
+    pub(in crate::machine) fn are_of(&self, data_versions: &BTreeSet<Version>) -> bool {
         self.by_bucket.keys().eq(data_versions)
     }
 
     /// Adjusts the sizes to a write set that `reader` does not have yet.
-    pub(super) fn follow(
+    pub(in crate::machine) fn follow(
         &mut self,
         reader: &dyn Read,
         generation: Generation,
@@ -121,17 +171,18 @@ impl Sizes {
                 size.bytes += bytes_of(change.clone())?;
                 size.bytes = size.bytes.saturating_sub(bytes_of(reader.get(key)?)?);
             }
+            size.accepted_bytes.get_or_insert(size.bytes);
         }
         Ok(())
     }
 
     /// Returns whether a bucket is not fully counted.
-    pub(super) fn are_incomplete(&self) -> bool {
+    pub(in crate::machine) fn are_incomplete(&self) -> bool {
         self.by_bucket.values().any(|size| size.next.is_some())
     }
 
     /// Counts about `bytes_max` more bytes of one bucket.
-    pub(super) fn count_some(
+    pub(in crate::machine) fn count_some(
         &mut self,
         reader: &dyn Read,
         generation: Generation,
@@ -163,16 +214,17 @@ impl Sizes {
         }
         size.bytes += read;
         size.next = next;
+        size.accepted_bytes = Some(size.bytes);
         Ok(())
     }
 
     /// Returns the size of a bucket that has a bound and is fully counted.
-    pub(super) fn of(&self, bucket: &Bucket) -> Option<u64> {
+    pub(in crate::machine) fn of(&self, bucket: &Bucket) -> Option<u64> {
         self.by_bucket.get(&bucket.data_version()).filter(|size| size.next.is_none()).map(|size| size.bytes)
     }
 
     /// Returns the sizes that are fully counted, by data version.
-    pub(super) fn counted(&self) -> BTreeMap<Version, u64> {
+    pub(in crate::machine) fn counted(&self) -> BTreeMap<Version, u64> {
         let counted = self.by_bucket.iter().filter(|(_, size)| size.next.is_none());
         counted.map(|(data_version, size)| (*data_version, size.bytes)).collect()
     }

@@ -5,24 +5,38 @@
 //! comparison of numbers, and a revoked token is refused at once.
 
 use std::cell::{Cell, RefCell};
+use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use drey_core::Error;
+use drey_core::internal::access::{BucketRights, KeyGrant, Privileges, User};
 use drey_core::internal::{Operation, ReadOp};
 use drey_core::operation::Owner;
-use drey_core::system::{Grant, Identity, Permission, TokenHash};
+use drey_core::system::{Grant, Permission};
 use drey_io::{AccessRules, Proof, Stream, runtime};
 use drey_tls::hash_token;
+use drey_tls::internal::Login;
 use http::{HeaderMap, HeaderValue, header};
 
+use super::logins::has_ended;
+use super::principal::Principal;
 use crate::ownership::KnownSessions;
 
 /// The client at the other end of a connection. Clones are cheap.
 #[derive(Clone, Debug)]
 pub struct Caller(Rc<CallerState>);
 
-#[derive(Debug)]
+impl fmt::Debug for CallerState {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CallerState")
+            .field("address", &self.address)
+            .field("proof", &self.proof)
+            .finish_non_exhaustive()
+    }
+}
+
 struct CallerState {
     address: SocketAddr,
     local_port: Cell<u16>,
@@ -30,9 +44,14 @@ struct CallerState {
     is_guest: Cell<bool>,
     /// `None` if the connection is not encrypted.
     proof: Option<Proof>,
-    token: Cell<Option<TokenHash>>,
-    /// The token as it was sent, to pass it on to other members.
-    header: Option<HeaderValue>,
+    /// See [`Stream::certificate`].
+    certificate: Option<Rc<str>>,
+    /// Whether its protocol enforces rules for commands.
+    checks_commands: Cell<bool>,
+    /// Its token, which is also passed on to other members. Opening a login puts the real token here.
+    token: RefCell<Option<Vec<u8>>>,
+    /// The login that its request has shown, and until when further requests may use that.
+    login: Option<(Login, Cell<u64>)>,
     /// The rights, with the number of rule changes at which they were determined.
     cached_rights: RefCell<Option<(u64, Rights)>>,
     /// Whether any request of the connection was served, whatever its token.
@@ -44,14 +63,14 @@ struct CallerState {
 }
 
 /// The rights of a caller.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone)]
 enum Rights {
     /// Everything.
     All,
     /// Everything except changes of the cluster.
     Buckets,
     /// Those of its identity.
-    Identity(Rc<Identity>, Owner),
+    Identity(Rc<Principal>),
     /// The state of the node, which members ask each other for when they have no majority. Whether
     /// there are more is not known yet.
     Status,
@@ -68,7 +87,7 @@ pub struct Permissions {
     pub is_served: bool,
     /// Whether it may change the cluster.
     pub is_administrator: bool,
-    /// Its permissions for buckets.
+    /// Its permissions for whole buckets. Grants for some keys are not among them.
     pub grants: Vec<Grant>,
     /// Whether it has shown a certificate.
     pub has_certificate: bool,
@@ -87,6 +106,9 @@ const UNKNOWN_TOKEN: &str = "the token is unknown or revoked";
 const UNKNOWN_NAME: &str = "the name in the certificate has no rights here: `drey token create NAME --certificate` gives \
                             it some";
 const EXPIRED: &str = "the token has expired";
+const DISABLED: &str = "the identity is disabled";
+const REVOKED_CERTIFICATE: &str = "the certificate is revoked";
+const ONLY_REDIS: &str = "the identity has rules for the commands of Redis, so it can use only that protocol";
 const NOT_KNOWN_YET: &str = "it does not know yet who may use the cluster";
 const NO_ADMINISTRATOR_YET: &str = "the cluster has no administrator yet";
 const NEEDS_SECRET: &str = "changes of the cluster need its secret: set --cluster-secret-file FILE \
@@ -95,12 +117,39 @@ const NEEDS_NODE_CERTIFICATE: &str = "this needs the certificate of a node (--tl
                                       --tls-key), or the token of an administrator";
 const NEEDS_ADMINISTRATOR: &str = "this needs the token of an administrator";
 
+impl CallerState {
+    fn new(address: SocketAddr, proof: Option<Proof>) -> CallerState {
+        CallerState {
+            address,
+            local_port: Cell::new(0),
+            is_guest: Cell::new(false),
+            proof,
+            certificate: None,
+            checks_commands: Cell::new(false),
+            token: RefCell::default(),
+            login: None,
+            was_served: Rc::default(),
+            cached_rights: RefCell::default(),
+            last_request: RefCell::default(),
+            sessions: KnownSessions::default(),
+        }
+    }
+
+    /// Returns false if its login has expired. As in etcd, that ends no stream which has begun before.
+    fn extend_login(&self, shown: &HeaderValue) -> bool {
+        let Some((login, until_ms)) = &self.login else { return true };
+        let now_ms = runtime::now().wall_ms;
+        now_ms < until_ms.replace(login.expires_ms.max(now_ms.saturating_add(login.idle_ms)))
+            && !has_ended(login, bearer(shown.as_bytes()).unwrap_or_default())
+    }
+}
+
 impl Caller {
     /// Returns the caller at the other end of a connection.
     pub fn of(stream: &Stream) -> Caller {
-        let caller = Caller::new(stream.peer(), stream.proof().cloned());
-        caller.0.local_port.set(stream.local_port());
-        caller
+        let state = CallerState::new(stream.peer(), stream.proof().cloned());
+        let certificate = stream.certificate().map(Rc::from);
+        Caller(Rc::new(CallerState { certificate, local_port: stream.local_port().into(), ..state }))
     }
 
     /// Returns the port that the caller has connected to, or 0.
@@ -117,26 +166,14 @@ impl Caller {
 
     /// Creates a caller with this address.
     pub fn new(address: SocketAddr, proof: Option<Proof>) -> Caller {
-        Caller::with((address, proof), None, Rc::default())
+        Caller(Rc::new(CallerState::new(address, proof)))
     }
 
-    fn with(
-        (address, proof): (SocketAddr, Option<Proof>),
-        header: Option<HeaderValue>,
-        was_served: Rc<Cell<bool>>,
-    ) -> Caller {
-        Caller(Rc::new(CallerState {
-            address,
-            local_port: Cell::new(0),
-            is_guest: Cell::new(false),
-            proof,
-            token: Cell::new(None),
-            header,
-            was_served,
-            cached_rights: RefCell::default(),
-            last_request: RefCell::default(),
-            sessions: KnownSessions::default(),
-        }))
+    /// Says that the caller's protocol checks each command against [`BucketRights::commands`].
+    #[doc(hidden)]
+    pub fn set_checks_commands(&self) {
+        self.0.checks_commands.set(true);
+        self.0.cached_rights.take();
     }
 
     /// Returns the same caller with the token of a request, if the request has one (`authorization:
@@ -145,11 +182,19 @@ impl Caller {
         let Some(shown) = headers.get(header::AUTHORIZATION) else { return self.clone() };
         let mut last = self.0.last_request.borrow_mut();
         match &*last {
-            Some((header, caller)) if header == shown => caller.clone(),
+            Some((header, caller)) if header == shown && caller.0.extend_login(shown) => caller.clone(),
             _ => {
-                let connection = (self.0.address, self.0.proof.clone());
-                let caller = Caller::with(connection, Some(shown.clone()), Rc::clone(&self.0.was_served));
-                caller.0.token.set(Some(hash_token(bearer(shown.as_bytes()).unwrap_or_default())));
+                let token = bearer(shown.as_bytes()).unwrap_or_default();
+                let login = Login::parse(token)
+                    .filter(|login| runtime::now().wall_ms < login.expires_ms && !has_ended(login, token));
+                let until_ms = login.as_ref().map(|login| Cell::new(login.expires_ms));
+                let caller = Caller(Rc::new(CallerState {
+                    certificate: self.0.certificate.clone(),
+                    token: Some(token.to_vec()).into(),
+                    login: login.zip(until_ms),
+                    was_served: Rc::clone(&self.0.was_served),
+                    ..CallerState::new(self.0.address, self.0.proof.clone())
+                }));
                 *last = Some((shown.clone(), caller.clone()));
                 caller
             }
@@ -157,35 +202,51 @@ impl Caller {
     }
 
     /// Gives the caller this token, if the token is valid and belongs to `name`.
-    pub(crate) fn log_in(&self, rules: &AccessRules, name: Option<&[u8]>, token: &[u8]) -> Result<(), Error> {
-        self.0.token.set(Some(self.check_token(rules, name, token)?));
+    pub(crate) fn log_in(&self, rules: &AccessRules, name: Option<&[u8]>, token: &[u8]) -> Result<Arc<User>, Error> {
+        let user = self.check_token(rules, name, token)?;
+        self.0.token.replace(Some(token.to_vec()));
         self.0.cached_rights.take();
-        Ok(())
+        Ok(user)
     }
 
-    /// Returns the hash of a token, if it is valid and belongs to `name`.
+    /// Returns the user of a token, if the token is valid and belongs to `name`.
     pub(crate) fn check_token(
         &self,
         rules: &AccessRules,
         name: Option<&[u8]>,
         token: &[u8],
-    ) -> Result<TokenHash, Error> {
+    ) -> Result<Arc<User>, Error> {
         if !rules.is_certain {
             return Err(Error::NotReady(NOT_KNOWN_YET.to_owned()));
         }
-        let hash = hash_token(token);
-        let is_valid = rules.identities().with_token(&hash).is_some_and(|identity| {
-            !identity.is_expired(runtime::now().wall_ms) && name.is_none_or(|name| name == identity.name.as_bytes())
-        });
-        if !is_valid {
-            return Err(Error::Unauthenticated("the name or the token is wrong".to_owned()));
+        if let Some((user, secret)) = rules.identities().holder_of(&hash_token(token))
+            && let principal = Principal::new(rules, user, Some(secret), None)
+            && user.is_enabled
+            && !principal.is_expired()
+            && name.is_none_or(|name| name == user.name.as_bytes())
+        {
+            principal.note_use();
+            return Ok(Arc::clone(user));
         }
-        Ok(hash)
+        Err(Error::Unauthenticated("the name or the token is wrong".to_owned()))
+    }
+
+    /// Returns whether the last request of the connection had this authorization header.
+    pub(super) fn has_shown(&self, authorization: &HeaderValue) -> bool {
+        self.0.last_request.borrow().as_ref().is_some_and(|(header, _)| header == authorization)
+    }
+
+    pub(super) fn certificate(&self) -> Option<&str> {
+        self.0.certificate.as_deref()
+    }
+
+    fn is_revoked(&self, rules: &AccessRules) -> bool {
+        self.certificate().is_some_and(|certificate| rules.identities().is_revoked(certificate))
     }
 
     /// Forgets the token.
     pub fn forget_token(&self) {
-        self.0.token.set(None);
+        self.0.token.take();
         self.0.cached_rights.take();
     }
 
@@ -203,7 +264,7 @@ impl Caller {
     /// Returns the name of the caller for the audit log.
     pub(crate) fn name(&self, rules: &AccessRules) -> String {
         match (self.rights(rules), &self.0.proof) {
-            (Rights::Identity(identity, _), _) => identity.name.clone(),
+            (Rights::Identity(identity), _) => identity.user().name.clone(),
             (_, Some(Proof::Secret)) => "the cluster secret".to_owned(),
             (_, Some(Proof::NodeCertificate(name) | Proof::ClientCertificate(name))) => name.to_string(),
             _ => "anonymous".to_owned(),
@@ -215,7 +276,7 @@ impl Caller {
     pub(crate) fn belongs_to_cluster(&self, rules: &AccessRules) -> bool {
         match &self.0.proof {
             Some(Proof::Secret) => true,
-            Some(Proof::NodeCertificate(name)) => !rules.has_or_had_identity(name),
+            Some(Proof::NodeCertificate(name)) => !rules.has_or_had_identity(name) && !self.is_revoked(rules),
             _ => false,
         }
     }
@@ -226,8 +287,11 @@ impl Caller {
         let all = || vec![Grant { buckets: "*".to_owned(), permission: Permission::Admin }];
         let (name, grants) = match &rights {
             Rights::All | Rights::Buckets => (None, all()),
-            Rights::Identity(identity, _) if identity.is_admin => (Some(identity.name.clone()), all()),
-            Rights::Identity(identity, _) => (Some(identity.name.clone()), identity.grants.clone()),
+            Rights::Identity(identity) if identity.user().is_admin => (Some(identity.user().name.clone()), all()),
+            Rights::Identity(identity) => (
+                Some(identity.user().name.clone()),
+                identity.privileges.grants().flat_map(KeyGrant::released).collect(),
+            ),
             Rights::Status | Rights::None(_) => (None, Vec::new()),
         };
         Permissions {
@@ -235,7 +299,7 @@ impl Caller {
             is_served: !matches!(rights, Rights::None(_)),
             is_administrator: match &rights {
                 Rights::All => true,
-                Rights::Identity(identity, _) => identity.is_admin,
+                Rights::Identity(identity) => identity.user().is_admin,
                 Rights::Buckets | Rights::Status | Rights::None(_) => false,
             },
             grants,
@@ -249,20 +313,25 @@ impl Caller {
     /// Returns the owner of what the caller makes: sessions, idempotency keys, scripts and cursors.
     pub(crate) fn owner(&self, rules: &AccessRules) -> Owner {
         match self.rights(rules) {
-            Rights::Identity(_, owner) => owner,
+            Rights::Identity(identity) => identity.user().owner,
             Rights::All | Rights::Buckets | Rights::Status | Rights::None(_) => Owner::ANONYMOUS,
         }
     }
 
-    pub(crate) fn identity(&self, rules: &AccessRules) -> Option<Rc<Identity>> {
-        if let Rights::Identity(identity, _) = self.rights(rules) { Some(identity) } else { None }
+    pub(crate) fn privileges(&self, rules: &AccessRules) -> Option<Arc<Privileges>> {
+        if let Rights::Identity(identity) = self.rights(rules) { Some(Arc::clone(&identity.privileges)) } else { None }
+    }
+
+    /// Returns the caller's rights in a bucket, if they may be other than a permission for all of it.
+    pub(crate) fn restrictions(&self, rules: &AccessRules, bucket: &str) -> Option<Arc<BucketRights>> {
+        if let Rights::Identity(identity) = self.rights(rules) { identity.restrictions(bucket) } else { None }
     }
 
     /// Returns whether the caller may write to every bucket.
     pub(crate) fn may_write_everywhere(&self, rules: &AccessRules) -> bool {
         match self.rights(rules) {
             // No bucket has the empty name, so only a grant for `*` covers it.
-            Rights::Identity(identity, _) => identity.may(Permission::Write, ""),
+            Rights::Identity(identity) => identity.privileges.may(Permission::Write, ""),
             Rights::All | Rights::Buckets => true,
             Rights::Status | Rights::None(_) => false,
         }
@@ -271,8 +340,12 @@ impl Caller {
     /// Fails if the caller has no permission for any bucket.
     pub(crate) fn may_use_buckets(&self, rules: &AccessRules) -> Result<(), Error> {
         match self.rights(rules) {
-            Rights::Identity(identity, _) if !identity.is_admin && identity.grants.is_empty() => {
-                Err(Error::PermissionDenied(format!("{} has no grant for any bucket", identity.name)))
+            Rights::Identity(identity)
+                if !identity.user().is_admin
+                    && !identity.privileges.is_restricted()
+                    && identity.privileges.grants().next().is_none() =>
+            {
+                Err(Error::PermissionDenied(format!("{} has no grant for any bucket", identity.user().name)))
             }
             Rights::Status => Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
             _ => self.authenticate(rules),
@@ -291,13 +364,12 @@ impl Caller {
 
     /// Returns whether the request has a token, valid or not.
     pub fn has_token(&self) -> bool {
-        self.0.token.get().is_some()
+        self.0.token.borrow().is_some()
     }
 
     /// Returns the token of the request, if it has one.
     pub(crate) fn token(&self) -> Option<String> {
-        let token = bearer(self.0.header.as_ref()?.as_bytes())?;
-        std::str::from_utf8(token).ok().map(str::to_owned)
+        String::from_utf8(self.0.token.borrow().clone()?).ok().filter(|token| !token.is_empty())
     }
 
     /// Returns the address of the caller.
@@ -309,8 +381,12 @@ impl Caller {
     pub(crate) fn authenticate(&self, rules: &AccessRules) -> Result<(), Error> {
         match self.rights(rules) {
             Rights::None(why @ (NOT_KNOWN_YET | NO_ADMINISTRATOR_YET)) => Err(Error::NotReady(why.to_owned())),
+            Rights::None(ONLY_REDIS) => Err(Error::PermissionDenied(ONLY_REDIS.to_owned())),
             Rights::None(why) => Err(Error::Unauthenticated(why.to_owned())),
-            _ => {
+            rights => {
+                if let Rights::Identity(identity) = rights {
+                    identity.note_use();
+                }
                 self.0.was_served.set(true);
                 Ok(())
             }
@@ -324,26 +400,45 @@ impl Caller {
             return Ok(());
         }
         // `Call::administration` has checked the permission for a write to the system group.
-        self.check(rules, operation.permission().map(|(permission, bucket)| (permission, bucket.as_str())))
+        self.check(
+            rules,
+            operation.permission().map(|(permission, bucket)| (permission, bucket.as_str())),
+            Some(operation),
+        )
     }
 
-    /// Fails if the caller is not served, or lacks this permission for a bucket.
-    pub(crate) fn check(&self, rules: &AccessRules, required: Option<(Permission, &str)>) -> Result<(), Error> {
+    /// Fails if the caller is not served, or lacks this permission both for a bucket and for the keys of an operation.
+    pub(crate) fn check(
+        &self,
+        rules: &AccessRules,
+        required: Option<(Permission, &str)>,
+        operation: Option<&Operation>,
+    ) -> Result<(), Error> {
         match (self.rights(rules), required) {
             (Rights::None(_), _) => self.authenticate(rules),
             (Rights::Status, Some(_)) => Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
-            (Rights::Identity(identity, _), Some((permission, bucket))) if !identity.may(permission, bucket) => {
-                let (name, verb) = (&identity.name, permission.name());
-                Err(Error::PermissionDenied(format!("{name} has no grant `{bucket}:{verb}`, which this needs")))
+            (Rights::Identity(identity), Some((permission, bucket))) => {
+                // A stream shows its token only once.
+                identity.note_use();
+                identity.check(permission, bucket, operation)
             }
             _ => Ok(()),
         }
     }
 
-    /// Returns whether the caller may see this bucket in a list.
+    /// Returns whether the caller may use any key of a bucket, and so see it in a list.
+    pub(crate) fn uses(&self, rules: &AccessRules, bucket: &str) -> bool {
+        if let Rights::Identity(identity) = self.rights(rules) {
+            identity.privileges.uses(bucket)
+        } else {
+            self.may_see(rules, bucket)
+        }
+    }
+
+    /// Returns whether the caller may read all of a bucket, and so see its size.
     pub(crate) fn may_see(&self, rules: &AccessRules, bucket: &str) -> bool {
         match self.rights(rules) {
-            Rights::Identity(identity, _) => identity.may(Permission::Read, bucket),
+            Rights::Identity(identity) => identity.privileges.may(Permission::Read, bucket),
             Rights::Status | Rights::None(_) => false,
             Rights::All | Rights::Buckets => true,
         }
@@ -355,10 +450,10 @@ impl Caller {
     pub(crate) fn may_administer(&self, rules: &AccessRules) -> Result<(), Error> {
         let why = match self.rights(rules) {
             Rights::All => return Ok(()),
-            Rights::Identity(identity, _) if identity.is_admin => return Ok(()),
+            Rights::Identity(identity) if identity.user().is_admin => return Ok(()),
             Rights::None(_) => return self.authenticate(rules),
             Rights::Status => return Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
-            Rights::Identity(identity, _) => format!("{} is no administrator", identity.name),
+            Rights::Identity(identity) => format!("{} is no administrator", identity.user().name),
             Rights::Buckets if rules.has_secret => NEEDS_SECRET.to_owned(),
             Rights::Buckets if rules.requires_certificates => NEEDS_NODE_CERTIFICATE.to_owned(),
             Rights::Buckets => NEEDS_ADMINISTRATOR.to_owned(),
@@ -372,23 +467,43 @@ impl Caller {
             && rules.is_certain
         {
             return match rights {
-                Rights::Identity(identity, _) if identity.is_expired(runtime::now().wall_ms) => Rights::None(EXPIRED),
+                Rights::Identity(identity) if identity.is_expired() => Rights::None(EXPIRED),
                 rights => rights.clone(),
             };
         }
         let rights = self.determine_rights(rules);
         // Do not cache rights that are not certain yet.
-        if rules.is_certain && rights != Rights::Status {
+        if rules.is_certain && !matches!(rights, Rights::Status) {
             *self.0.cached_rights.borrow_mut() = Some((rules.changes, rights.clone()));
         }
         rights
     }
 
+    fn rights_of(&self, principal: Principal) -> Rights {
+        match principal.user() {
+            _ if principal.is_expired() => Rights::None(EXPIRED),
+            user if !user.is_enabled => Rights::None(DISABLED),
+            user if user.commands.is_some() && !self.0.checks_commands.get() => Rights::None(ONLY_REDIS),
+            _ => Rights::Identity(Rc::new(principal)),
+        }
+    }
+
+    /// Returns the holder of the caller's token or login.
+    fn token_holder(&self, rules: &AccessRules) -> Option<Principal> {
+        let mut session_end_ms = None;
+        if let Some((login, _)) = &self.0.login {
+            let secrets = &rules.identities().user(&login.name)?.secrets;
+            self.0.token.replace(Some(secrets.iter().find_map(|secret| login.open(&secret.hash))?));
+            session_end_ms = (login.idle_ms == 0).then_some(login.expires_ms);
+        }
+        let (user, secret) = rules.identities().holder_of(&hash_token(self.0.token.borrow().as_ref()?))?;
+        Some(Principal::new(rules, user, Some(secret), session_end_ms))
+    }
+
     fn determine_rights(&self, rules: &AccessRules) -> Rights {
-        let known = |identity: &Identity| match identity.is_expired(runtime::now().wall_ms) {
-            true => Rights::None(EXPIRED),
-            false => Rights::Identity(Rc::new(identity.clone()), Owner::of(identity)),
-        };
+        if self.is_revoked(rules) {
+            return Rights::None(REVOKED_CERTIFICATE);
+        }
         let certificate = match &self.0.proof {
             Some(Proof::Secret) => return Rights::All,
             Some(Proof::NodeCertificate(name)) if !rules.has_or_had_identity(name) => {
@@ -408,15 +523,17 @@ impl Caller {
             return Rights::None(NO_ADMINISTRATOR_YET);
         }
         let anonymous = if rules.requires_proof { Rights::Buckets } else { Rights::All };
-        match (self.0.token.get(), certificate) {
-            // A cluster without identities accepts any token, as Redis accepts any password for its
-            // default user.
-            (Some(token), _) if !identities.is_empty() => {
-                identities.with_token(&token).map_or(Rights::None(UNKNOWN_TOKEN), known)
+        match (self.token_holder(rules), certificate) {
+            (Some(principal), _) => self.rights_of(principal),
+            // A cluster without identities accepts any token, as Redis accepts any password for its default user. A
+            // client of Redis has a token only if that was valid, and must not gain rights by losing its user.
+            _ if self.has_token() && (!identities.is_empty() || self.0.checks_commands.get()) => {
+                Rights::None(UNKNOWN_TOKEN)
             }
-            (_, Some(name)) => match identities.get(name) {
-                Some(identity) if identity.token.is_none() => known(identity),
-                _ if identities.is_empty() || rules.allows_anonymous => Rights::Buckets,
+            (_, Some(_)) if identities.is_empty() => Rights::Buckets,
+            (_, Some(name)) => match identities.user(name) {
+                Some(user) if user.by_certificate => self.rights_of(Principal::new(rules, user, None, None)),
+                _ if rules.allows_anonymous => Rights::Buckets,
                 // An identity with a token must use its token.
                 Some(_) => Rights::None(NO_TOKEN),
                 None => Rights::None(UNKNOWN_NAME),

@@ -1,0 +1,265 @@
+//! The write that changes users, roles and revoked certificates.
+//!
+//! It replaces whole records, on the condition that they are still as its author has read them. So the rules of etcd and
+//! Redis stay outside of the state machine, and the write can be repeated.
+
+use std::fmt;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64;
+
+use super::Privileges;
+use super::users::check_name_and_grants;
+use super::{NAME_BYTES_MAX, RECORD_BYTES_MAX, RECORDS_BYTES_MAX, RECORDS_MAX, Role, User};
+use crate::codec::{Codec, codec};
+use crate::error::Error;
+use crate::system::{Identities, Identity, Members};
+
+/// A write has room for the largest record while it is below this size.
+const FULL_BYTES: usize = 64 << 10;
+
+/// What the system group stores under one key.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub enum Record {
+    /// A user.
+    User(Arc<User>),
+    /// A role.
+    Role(Arc<Role>),
+    /// A client certificate that is refused: its serial number in hexadecimal, a space, and its name.
+    RevokedCertificate(String),
+}
+
+/// The key of a [`Record`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[allow(missing_docs)]
+pub enum RecordName {
+    User(String),
+    Role(String),
+    RevokedCertificate(String),
+}
+
+/// Changes of some records, which take effect together or not at all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct AccessChange {
+    edits: Vec<Edit>,
+    /// Whether callers need credentials from now on. Nothing takes that back.
+    pub enforces: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Edit {
+    name: RecordName,
+    /// The hash of the record that its author has read.
+    former: Option<u64>,
+    record: Option<Record>,
+}
+
+codec! { enum Record { 0: User(user), 1: Role(role), 2: RevokedCertificate(name) } }
+codec! { enum RecordName { 0: User(name), 1: Role(name), 2: RevokedCertificate(name) } }
+codec! { struct AccessChange { edits, enforces } }
+codec! { struct Edit { name, former, record } }
+
+impl From<User> for Record {
+    fn from(user: User) -> Record {
+        Record::User(user.into())
+    }
+}
+
+impl From<Role> for Record {
+    fn from(role: Role) -> Record {
+        Record::Role(role.into())
+    }
+}
+
+impl Record {
+    /// Returns its key.
+    pub fn name(&self) -> RecordName {
+        match self {
+            Record::User(user) => RecordName::User(user.name.clone()),
+            Record::Role(role) => RecordName::Role(role.name.clone()),
+            Record::RevokedCertificate(name) => RecordName::RevokedCertificate(name.clone()),
+        }
+    }
+
+    /// Checks its limits.
+    pub fn validate(&self) -> Result<(), Error> {
+        match self {
+            Record::User(user) => user.validate()?,
+            Record::Role(role) => check_name_and_grants(&role.name, &role.grants)?,
+            Record::RevokedCertificate(name) if name.len() > 4 * NAME_BYTES_MAX => {
+                return Err(Error::invalid("the name or the serial number of the certificate is too long"));
+            }
+            Record::RevokedCertificate(_) => {}
+        }
+        match self.encoded_len() {
+            ..=RECORD_BYTES_MAX => Ok(()),
+            bytes => Err(Error::invalid(format!("the rules have {bytes} bytes; the maximum is {RECORD_BYTES_MAX}"))),
+        }
+    }
+}
+
+fn hash_in(identities: &Identities, name: &RecordName) -> Option<u64> {
+    identities.record(name).map(|record| xxh3_64(&record.to_bytes()))
+}
+
+impl AccessChange {
+    /// Adds or replaces a record. `read` is the state that it was computed from.
+    pub fn put(&mut self, read: &Identities, record: impl Into<Record>) {
+        let record = record.into();
+        let name = record.name();
+        self.edits.push(Edit { former: hash_in(read, &name), name, record: Some(record) });
+    }
+
+    /// Removes a record, and returns whether it exists. The users of a role lose it.
+    pub fn remove(&mut self, read: &Identities, name: RecordName) -> bool {
+        let former = hash_in(read, &name);
+        self.edits.extend(former.is_some().then_some(Edit { name, former, record: None }));
+        former.is_some()
+    }
+
+    /// Returns whether it changes nothing.
+    pub fn is_empty(&self) -> bool {
+        self.edits.is_empty() && !self.enforces
+    }
+
+    /// Returns whether further records need another write.
+    pub fn is_full(&self) -> bool {
+        self.encoded_len() >= FULL_BYTES
+    }
+
+    pub(crate) fn validate(&self) -> Result<(), Error> {
+        self.edits.iter().flat_map(|edit| &edit.record).try_for_each(Record::validate)?;
+        let is_misnamed = |edit: &Edit| edit.record.as_ref().is_some_and(|record| record.name() != edit.name);
+        if self.encoded_len() > 2 * FULL_BYTES + RECORD_BYTES_MAX || self.edits.iter().any(is_misnamed) {
+            return Err(Error::invalid("too many users and roles are changed at once"));
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Display for AccessChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "change {} users, roles and certificates", self.edits.len())
+    }
+}
+
+impl Members {
+    /// Returns the records to store again. After an error, the members must be dropped.
+    pub(crate) fn change_access(&mut self, change: &AccessChange) -> Result<Vec<RecordName>, Error> {
+        let before = self.identities.clone();
+        let is_done = change.edits.iter().all(|edit| before.record(&edit.name) == edit.record);
+        if is_done && (before.is_enforced || !change.enforces) {
+            return Ok(Vec::new());
+        }
+        if change.edits.iter().any(|edit| hash_in(&before, &edit.name) != edit.former) {
+            return Err(Error::ConditionFailed);
+        }
+        // The first such write moves all identities out of the record of the members.
+        let mut changed = if before.has_records { Vec::new() } else { before.records().map(|it| it.name()).collect() };
+        self.identities.has_records = true;
+        self.identities.is_enforced |= change.enforces;
+        for edit in &change.edits {
+            self.apply_edit(edit, &mut changed)?;
+        }
+        self.keep_keyspaces(&before, change, &mut changed);
+        self.identities.check_room()?;
+        let is_admin = |edit: &Edit| matches!(before.record(&edit.name), Some(Record::User(user)) if user.is_admin);
+        if !before.is_enforced || change.edits.iter().any(is_admin) {
+            self.identities.check_administrator(&before)?;
+        }
+        self.changes += 1;
+        Ok(changed)
+    }
+
+    /// Another order of grants must not move running clients to another keyspace.
+    fn keep_keyspaces(&mut self, before: &Identities, change: &AccessChange, changed: &mut Vec<RecordName>) {
+        let affected = change.edits.iter().flat_map(|edit| match &edit.name {
+            RecordName::User(name) => Vec::from_iter(before.user(name)),
+            RecordName::Role(name) if edit.former.is_some() => {
+                before.users().filter(|it| it.roles.contains(name)).collect()
+            }
+            _ => Vec::new(),
+        });
+        for former in affected {
+            let Some(user) = self.identities.user(&former.name) else { continue };
+            let keyspace = Privileges::of(former, before).named_buckets().next().map(str::to_owned);
+            let place =
+                Privileges::of(user, &self.identities).named_buckets().position(|it| Some(it) == keyspace.as_deref());
+            if place > Some(0) {
+                changed.push(RecordName::User(user.name.clone()));
+                self.identities.insert(User { keyspace, ..User::clone(user) }.into());
+            }
+        }
+    }
+
+    fn apply_edit(&mut self, Edit { name, record, .. }: &Edit, changed: &mut Vec<RecordName>) -> Result<(), Error> {
+        match (self.identities.remove(name), record) {
+            (_, Some(Record::User(user))) => {
+                if let Some(missing) = user.roles.iter().find(|role| self.identities.role(role).is_none()) {
+                    return Err(Error::NotFound(format!("there is no role {missing}")));
+                }
+                self.revoked.check_room(&remembered(user), &self.identities)?;
+            }
+            (Some(Record::User(user)), None) => self.revoked.insert(&remembered(&user)),
+            (Some(Record::Role(role)), None) => {
+                for holder in self.identities.clone().users().filter(|user| user.roles.contains(&role.name)) {
+                    let mut holder = User::clone(holder);
+                    holder.roles.retain(|other| *other != role.name);
+                    changed.push(RecordName::User(holder.name.clone()));
+                    self.identities.insert(holder.into());
+                }
+            }
+            _ => {}
+        }
+        // The keys of its grants would keep their whole entry in memory.
+        let copy = record.as_ref().map(|record| Record::from_bytes(record.to_bytes()).expect("it was just encoded"));
+        copy.into_iter().for_each(|record| self.identities.insert(record));
+        changed.push(name.clone());
+        Ok(())
+    }
+}
+
+/// Returns a user as the revoked names see it. They never forget a name that a certificate could use.
+pub(in crate::system) fn remembered(user: &User) -> Identity {
+    let identity = user.identity();
+    Identity { token: if user.by_certificate { None } else { identity.token }, ..identity }
+}
+
+impl Identities {
+    pub(super) fn check_room(&self) -> Result<(), Error> {
+        if self.count <= RECORDS_MAX && self.bytes <= RECORDS_BYTES_MAX {
+            return Ok(());
+        }
+        Err(Error::QuotaExceeded(format!(
+            "a cluster holds {RECORDS_MAX} users, roles and revoked certificates, with {RECORDS_BYTES_MAX} bytes \
+             together: remove those that are not needed"
+        )))
+    }
+
+    /// Fails if a change would lock the administrators out.
+    pub(super) fn check_administrator(&self, before: &Identities) -> Result<(), Error> {
+        let best = |all: &Identities| all.users().filter_map(|user| user.as_administrator()).max();
+        if !self.is_enforced || best(self).is_some_and(|now| !before.is_enforced || Some(now) >= best(before)) {
+            return Ok(());
+        }
+        match before.users().max_by_key(|user| user.as_administrator()) {
+            Some(last) if before.is_enforced => Err(Error::Refused(format!(
+                "{} is the last administrator with a token that does not expire: create another one first",
+                last.name
+            ))),
+            _ => Err(Error::no_administrator()),
+        }
+    }
+}
+
+impl Error {
+    /// Returns the refusal to require credentials in a cluster without an administrator.
+    #[doc(hidden)]
+    pub fn no_administrator() -> Error {
+        Error::Refused(
+            "the first one must be an administrator with a token that does not expire, since from then on nobody else \
+             can create others"
+                .to_owned(),
+        )
+    }
+}

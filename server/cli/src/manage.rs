@@ -1,0 +1,41 @@
+//! The commands that change buckets, roles and identities. The released lists of commands cannot take new ones.
+
+use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
+
+use crate::access::changes::TokenChange;
+use crate::access::roles::RoleCommand;
+use crate::buckets::update::{self, UpdateArgs};
+use crate::{Context, Failure};
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum ManageCommand {
+    /// Change the maximum size, the default TTL or the eviction policy of a bucket
+    Update(UpdateArgs),
+    /// Manage roles, which are named sets of grants
+    #[command(subcommand)]
+    Role(RoleCommand),
+    #[command(skip)]
+    Token(TokenChange),
+}
+
+impl ManageCommand {
+    pub(crate) fn add_to(drey: Command) -> Command {
+        ManageCommand::augment_subcommands(drey).mut_subcommand("token", TokenChange::augment_subcommands)
+    }
+
+    pub(crate) fn find(matches: &ArgMatches) -> Option<Result<ManageCommand, clap::Error>> {
+        match matches.subcommand()? {
+            ("token", token) => TokenChange::has_subcommand(token.subcommand_name()?)
+                .then(|| TokenChange::from_arg_matches(token).map(ManageCommand::Token)),
+            (name, _) => ManageCommand::has_subcommand(name).then(|| ManageCommand::from_arg_matches(matches)),
+        }
+    }
+
+    pub(crate) async fn run(self, context: &mut Context) -> Result<(), Failure> {
+        match self {
+            ManageCommand::Update(args) => update::run(context, args).await,
+            ManageCommand::Role(command) => command.run(context).await,
+            ManageCommand::Token(command) => command.run(context).await,
+        }
+    }
+}

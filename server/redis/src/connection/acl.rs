@@ -1,0 +1,204 @@
+//! `ACL`, as a view of drey's identities from the selected bucket.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::internal::access::{BucketRights, Privileges, RecordName, User};
+use drey_core::name::BucketName;
+use drey_core::system::Identities;
+use drey_io::runtime;
+use drey_service::internal::acl::{self, Description};
+use drey_service::internal::programs::Denial;
+use drey_service::{Call, TimeSlice};
+
+use super::session::authenticate;
+use crate::access;
+use crate::commands::scan::{Filter, parse_step};
+use crate::commands::{Command, Invocation, describe, integer, invocation, is};
+use crate::node_state::NodeState;
+use crate::refusal::{Refusal, repeat};
+use crate::value::Value;
+
+const DEFAULT: &str = "default";
+const LOG_ENTRIES_DEFAULT: i64 = 10;
+
+/// Records a denial for `ACL LOG` and in the audit log.
+pub(super) fn record(call: &Call, denial: Denial, context: &'static str) {
+    call.audit_denial("redis command", access::explain(&denial, true));
+    NodeState::of(call.backend()).denials.add(denial, context, call.caller().address());
+}
+
+pub(super) async fn run(
+    call: &Call,
+    bucket: &BucketName,
+    subcommand: &Bytes,
+    arguments: &[Bytes],
+) -> Result<Value, Refusal> {
+    match (subcommand.to_ascii_uppercase().as_slice(), arguments) {
+        (b"SETUSER", [name, rules @ ..]) => set_user(call, bucket, name, rules).await,
+        (b"DELUSER", [_, ..]) => delete_users(call, arguments).await,
+        (b"GETUSER", [name]) => {
+            let administration = call.administration().await?;
+            let found = find(administration.users(), name);
+            Ok(found.map_or(Value::Null, |user| fields(description(administration.users(), &user, bucket))))
+        }
+        (b"LIST", []) => list(call, |identities, user| line(user, description(identities, user, bucket))).await,
+        (b"USERS", []) => list(call, |_, user| Value::text(user.name.clone())).await,
+        (b"DRYRUN", [name, request @ ..]) if !request.is_empty() => dry_run(call, bucket, name, request).await,
+        (b"LOG", [] | [_]) => log(call, arguments.first()),
+        (b"SETUSER" | b"DELUSER" | b"GETUSER" | b"LIST" | b"USERS" | b"DRYRUN" | b"LOG", _) => {
+            Err(Refusal::arity(&format!("acl|{}", repeat(subcommand))))
+        }
+        _ => describe::acl(subcommand, arguments, call.permissions()?.name),
+    }
+}
+
+/// While callers need no credentials, they are the default user of Redis.
+fn anonymous(identities: &Identities) -> Option<Arc<User>> {
+    (identities.is_empty() && identities.user(DEFAULT).is_none())
+        .then(|| User { is_admin: true, ..User::new(DEFAULT.to_owned(), runtime::now().wall_ms) }.into())
+}
+
+fn find(identities: &Identities, name: &[u8]) -> Option<Arc<User>> {
+    let name = str::from_utf8(name).ok()?;
+    identities.user(name).cloned().or_else(|| anonymous(identities).filter(|user| user.name == name))
+}
+
+async fn set_user(call: &Call, bucket: &BucketName, name: &Bytes, rules: &[Bytes]) -> Result<Value, Refusal> {
+    let administration = call.administration().await?;
+    if name.iter().any(|byte| *byte == 0 || byte.is_ascii_whitespace()) {
+        return Err(Refusal::new("ERR Usernames can't contain spaces or null characters"));
+    }
+    let shown =
+        |rule: &Bytes| repeat(if matches!(rule.first(), Some(b'>' | b'<' | b'#' | b'!')) { &rule[..1] } else { rule });
+    let action = format!("change identity {}: {}", repeat(name), rules.iter().map(shown).collect::<Vec<_>>().join(" "));
+    let changed = administration.change_access(&action, async |identities, change| {
+        let former = find(identities, name);
+        let mut user = former
+            .as_deref()
+            .cloned()
+            .unwrap_or_else(|| acl::new_user(String::from_utf8_lossy(name).into_owned(), bucket));
+        // Until then, anonymous callers are the default user, also if an import has brought one.
+        change.enforces = identities.is_empty() && name == DEFAULT && rules.iter().any(|rule| !is(rule, "ON"));
+        user.is_admin |= change.enforces && user.commands.is_none() && user.channels.is_none();
+        let user = acl::apply(call, user, bucket, rules, access::is_known).await?;
+        if former.as_deref() != Some(&user) {
+            change.put(identities, user);
+        } else if identities.user(DEFAULT).is_none() {
+            change.enforces = false;
+        }
+        Ok::<_, Error>(change.enforces)
+    });
+    // As in Redis, a client stays connected if it replaces its own password.
+    let is_own = call.privileges().is_some_and(|own| own.user.name == *name);
+    if (changed.await? || is_own)
+        && let Some(rule) = rules.iter().rfind(|rule| rule.starts_with(b">"))
+    {
+        _ = authenticate(call, Some(name), &rule.slice(1..)).await;
+    }
+    Ok(Value::OK)
+}
+
+async fn delete_users(call: &Call, names: &[Bytes]) -> Result<Value, Refusal> {
+    let administration = call.administration().await?;
+    let mut names: Vec<&str> = names.iter().flat_map(|name| str::from_utf8(name)).collect();
+    names.sort_unstable();
+    names.dedup();
+    if names.contains(&DEFAULT) {
+        return Err(Refusal::new("ERR The 'default' user cannot be removed"));
+    }
+    let action = format!("revoke identity {}", names.join(" "));
+    let changed = administration.change_access(&action, async |identities, change| {
+        let removed = names.iter().map(|name| change.remove(identities, RecordName::User((*name).to_owned())));
+        Ok(Value::Integer(removed.map(i64::from).sum()))
+    });
+    changed.await
+}
+
+async fn list(call: &Call, show: impl Fn(&Identities, &Arc<User>) -> Value) -> Result<Value, Refusal> {
+    let administration = call.administration().await?;
+    let identities = administration.users();
+    let mut users: Vec<_> = identities.users().cloned().chain(anonymous(identities)).collect();
+    users.sort_by(|one, other| one.name.cmp(&other.name));
+    let mut lines = Vec::new();
+    let mut bytes = 0;
+    let mut slice = TimeSlice::begin();
+    for user in &users {
+        let line = show(identities, user);
+        bytes += line.bytes();
+        call.check_reply_size(bytes)?;
+        lines.push(line);
+        slice.yield_if_used().await;
+    }
+    Ok(Value::Array(lines))
+}
+
+fn description(identities: &Identities, user: &Arc<User>, bucket: &BucketName) -> Description {
+    let mut description = acl::describe(&Privileges::of(user, identities), bucket);
+    if identities.user(&user.name).is_none() {
+        description.flags.insert(1, "nopass");
+    }
+    description
+}
+
+fn fields(Description { flags, passwords, commands, keys, channels }: Description) -> Value {
+    Value::fields([
+        ("flags", Value::Set(flags.into_iter().map(Value::text).collect())),
+        ("passwords", Value::Array(passwords.into_iter().map(Value::text).collect())),
+        ("commands", Value::text(commands)),
+        ("keys", Value::Bytes(keys.join(&b' ').into())),
+        ("channels", Value::Bytes(channels.join(&b' ').into())),
+        ("selectors", Value::Array(Vec::new())),
+    ])
+}
+
+fn line(user: &User, Description { flags, passwords, commands, keys, channels }: Description) -> Value {
+    let mut words: Vec<Vec<u8>> = ["user", &user.name].into_iter().chain(flags).map(Vec::from).collect();
+    words.extend(passwords.iter().map(|hash| format!("#{hash}").into()));
+    words.extend(keys);
+    words.extend((channels != [b"&*"]).then(|| "resetchannels".into()));
+    words.extend(channels);
+    words.push(commands.into());
+    Value::Bytes(words.join(&b' ').into())
+}
+
+async fn dry_run(call: &Call, bucket: &BucketName, name: &[u8], request: &[Bytes]) -> Result<Value, Refusal> {
+    let administration = call.administration().await?;
+    let missing = |what, name| Refusal::error(format_args!("{what} '{}' not found", repeat(name)));
+    let user = find(administration.users(), name).ok_or_else(|| missing("User", name))?;
+    Command::find(&request[0]).ok_or_else(|| missing("Command", &request[0]))?;
+    let rights = Privileges::of(&user, administration.users()).in_bucket(bucket.as_str());
+    let invocation = invocation(request)?;
+    if !user.is_admin && access::check(&rights, invocation).is_ok() && !covers_undeclared(&rights, invocation)? {
+        return Ok(Value::text(format!("User {} has no permissions for all that this command uses", user.name)));
+    }
+    let checked = access::check(&rights, invocation);
+    Ok(checked.map_or_else(|denial| Value::text(access::explain(&denial, true)), |()| Value::OK))
+}
+
+/// Predicts the checks that the service makes for commands without declared keys.
+fn covers_undeclared(
+    rights: &BucketRights,
+    Invocation { command, arguments }: Invocation<'_>,
+) -> Result<bool, Refusal> {
+    let is_in = |category| command.categories(arguments.first().map_or(&[], |first| first)).any(|own| own == category);
+    Ok(match command.name {
+        "KEYS" => rights.read.covers(&Filter::new(arguments.first(), None)?.range(None)?),
+        "SCAN" => rights.read.covers(&parse_step(arguments)?.filter.range(None)?),
+        "FLUSHDB" | "FLUSHALL" | "FUNCTION" if is_in("write") => rights.write.is_everything(),
+        "DBSIZE" | "RANDOMKEY" | "FUNCTION" | "MONITOR" | "SLOWLOG" | "SYNC" => rights.read.is_everything(),
+        "ACL" => !is_in("admin"),
+        _ => true,
+    })
+}
+
+fn log(call: &Call, option: Option<&Bytes>) -> Result<Value, Refusal> {
+    call.may_watch()?;
+    let denials = &NodeState::of(call.backend()).denials;
+    if option.is_some_and(|option| is(option, "RESET")) {
+        denials.clear();
+        return Ok(Value::OK);
+    }
+    Ok(denials.newest(option.map_or(Ok(LOG_ENTRIES_DEFAULT), |count| integer(count))?.max(0) as usize))
+}

@@ -1,0 +1,93 @@
+//! A user who has authenticated, as one connection sees it until the users change.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+
+use drey_core::Error;
+use drey_core::internal::Operation;
+use drey_core::internal::access::{BucketRights, Privileges, Secret, User};
+use drey_core::system::Permission;
+use drey_io::{AccessRules, runtime};
+
+use drey_core::printable::printable;
+
+/// The precision of the last use. All threads share its place, so they should seldom write it.
+const USE_PRECISION_MS: u64 = 1_000;
+/// A denial names the user's grants up to this length.
+const GRANTS_CHARS_MAX: usize = 300;
+
+#[derive(Debug)]
+pub(super) struct Principal {
+    pub privileges: Arc<Privileges>,
+    /// The end of the user, its secret or its session, whichever comes first.
+    expires_ms: Option<u64>,
+    last_use_ms: Arc<AtomicU64>,
+    /// Its rights in the bucket that it has used last.
+    last_bucket: RefCell<Option<(String, Arc<BucketRights>)>>,
+}
+
+impl Principal {
+    /// Without a secret, a certificate has authenticated the user.
+    pub(super) fn new(
+        rules: &AccessRules,
+        user: &Arc<User>,
+        secret: Option<&Secret>,
+        session_end_ms: Option<u64>,
+    ) -> Principal {
+        Principal {
+            privileges: Privileges::of(user, rules.identities()).into(),
+            expires_ms: [user.expires_ms, secret.and_then(|it| it.expires_ms), session_end_ms]
+                .into_iter()
+                .flatten()
+                .min(),
+            last_use_ms: rules.last_uses().place(secret.map_or(user.owner.number(), Secret::id)),
+            last_bucket: RefCell::default(),
+        }
+    }
+
+    pub(super) fn user(&self) -> &User {
+        &self.privileges.user
+    }
+
+    pub(super) fn is_expired(&self) -> bool {
+        self.expires_ms.is_some_and(|expires_ms| expires_ms <= runtime::now().wall_ms)
+    }
+
+    pub(super) fn note_use(&self) {
+        let now_ms = runtime::now().wall_ms;
+        if self.last_use_ms.load(Relaxed).abs_diff(now_ms) >= USE_PRECISION_MS {
+            self.last_use_ms.store(now_ms, Relaxed);
+        }
+    }
+
+    /// Returns its rights in a bucket, unless all its grants are for whole buckets.
+    pub(super) fn restrictions(&self, bucket: &str) -> Option<Arc<BucketRights>> {
+        self.privileges.is_restricted().then(|| match &mut *self.last_bucket.borrow_mut() {
+            Some((name, rights)) if name == bucket => Arc::clone(rights),
+            last => Arc::clone(&last.insert((bucket.to_owned(), self.privileges.in_bucket(bucket).into())).1),
+        })
+    }
+
+    /// Fails unless the user has a permission for all of a bucket, or else for the keys of the operation.
+    pub(super) fn check(
+        &self,
+        permission: Permission,
+        bucket: &str,
+        operation: Option<&Operation>,
+    ) -> Result<(), Error> {
+        let allows = |operation| self.restrictions(bucket).is_some_and(|rights| rights.allows(operation));
+        if self.privileges.may(permission, bucket) || operation.is_some_and(allows) {
+            return Ok(());
+        }
+        let name = &self.user().name;
+        let mut why = format!("{name} has no grant `{bucket}:{}`, which this needs", permission.name());
+        if self.privileges.is_restricted() && self.privileges.uses(bucket) {
+            let grants: Vec<_> =
+                self.privileges.grants_in(bucket).take(GRANTS_CHARS_MAX / 10).map(ToString::to_string).collect();
+            why =
+                format!("this is outside of the grants of {name}: {}", printable(&grants.join(", "), GRANTS_CHARS_MAX));
+        }
+        Err(Error::PermissionDenied(why))
+    }
+}

@@ -1,0 +1,278 @@
+//! drey's own calls on users, which its interfaces call tokens.
+
+use std::time::Instant;
+
+use drey_client::proto::{
+    CreateTokenRequest, CreateTokenResponse, ImportUserRequest, ImportUserResponse, ListTokensRequest,
+    ListTokensResponse, RevokeCertificateRequest, RevokeCertificateResponse, RevokeTokenRequest, RevokeTokenResponse,
+    RotateTokenRequest, Token, TokenSecret, UpdateTokenRequest,
+};
+use drey_core::Error;
+use drey_core::internal::Write;
+use drey_core::internal::access::{NAME_BYTES_MAX, ROLES_MAX, Record, RecordName, Secret, SecretKind, User};
+use drey_core::name::BucketName;
+use drey_core::system::{Identities, SystemWrite};
+use drey_core::wire::format::FORMAT_WITH_FORKS;
+use drey_io::internal::{LastUses, UseTimes};
+use drey_io::runtime;
+use drey_tls::internal::revocation_of;
+use drey_tls::{generate_token, hash_token};
+
+use super::acl;
+use super::roles::{describe_edits, edit_grants};
+use crate::members::Administration;
+use crate::{Backend, Call};
+use drey_core::printable::printable;
+
+pub(super) fn no_token(error: impl std::fmt::Display) -> Error {
+    Error::NotReady(format!("no token can be made: {error}"))
+}
+
+fn existing(identities: &Identities, name: &str) -> Result<User, Error> {
+    let user = identities.user(name).map(|user| User::clone(user));
+    user.ok_or_else(|| Error::NotFound(format!("there is no identity {:?}", printable(name, NAME_BYTES_MAX))))
+}
+
+/// Adds the secret for a token, as the newest one.
+pub fn add_secret(user: &mut User, token: &str, kind: SecretKind) {
+    let hash = hash_token(token.as_bytes());
+    let created_ms = runtime::now().wall_ms;
+    user.secrets.retain(|old| old.hash != hash && old.expires_ms.is_none_or(|at_ms| at_ms > created_ms));
+    user.secrets.push(Secret { hash, kind, created_ms, expires_ms: None });
+}
+
+/// Returns a user as etcd's API creates it. As in etcd, a client certificate with its name also authenticates it.
+pub fn new_etcd_user(name: String) -> User {
+    User { by_certificate: true, has_expiring_logins: true, ..User::new(name, runtime::now().wall_ms) }
+}
+
+/// Gives a user further roles.
+pub fn add_roles(user: &mut User, roles: &[String]) {
+    // One more than the maximum is enough for the refusal.
+    user.roles.extend(roles.iter().take(ROLES_MAX + 1).cloned());
+    user.roles.sort_unstable();
+    user.roles.dedup();
+}
+
+impl<B: Backend> Administration<'_, B> {
+    /// Adds a random token or a password to a user, and returns the token.
+    #[doc(hidden)]
+    pub async fn add_token(&self, user: &mut User, password: Option<&str>) -> Result<String, Error> {
+        let token = match password {
+            None => generate_token().map_err(no_token)?,
+            Some(password) => self.call().token_of_password(password, user).await?,
+        };
+        user.secrets.retain(|secret| secret.kind != SecretKind::AnyPassword);
+        add_secret(user, &token, SecretKind::Plain);
+        Ok(token)
+    }
+
+    pub(crate) async fn create_user(&self, request: CreateTokenRequest) -> Result<Option<String>, Error> {
+        let CreateTokenRequest { name, grants, admin, certificate, ttl_ms, password, roles } = request;
+        let began = Instant::now();
+        let mut user = User { is_admin: admin, by_certificate: certificate, ..User::new(name, runtime::now().wall_ms) };
+        user.expires_ms = ttl_ms.map(|ttl_ms| user.created_ms.saturating_add(ttl_ms));
+        edit_grants(&mut user.grants, &grants, &[])?;
+        add_roles(&mut user, &roles);
+        Record::from(user.clone()).validate()?;
+        let token = match (certificate, password) {
+            (true, None) => None,
+            (true, Some(_)) => return Err(Error::invalid("an identity has a certificate or a password, not both")),
+            (false, password) => Some(self.add_token(&mut user, password.as_deref()).await?),
+        };
+        user.secrets.iter_mut().for_each(|secret| secret.created_ms = user.created_ms);
+        let action = format!(
+            "create identity {}:{}{} admin={admin}",
+            user.name,
+            describe_edits(&grants, &[]),
+            describe_edits(&roles, &[])
+        );
+        if self.call().backend().access().format() < FORMAT_WITH_FORKS
+            && let Some(identity) = user.exact_identity()
+        {
+            let write = Write::System(SystemWrite::CreateIdentity { identity, only_first: false });
+            return self.store_access(&action, write, began).await.and(Ok(token));
+        }
+        self.change_access(&action, async |identities, change| {
+            if identities.user(&user.name).is_some() {
+                return self.audit(&action, Err(Error::identity_exists(&user.name)));
+            }
+            if identities.is_empty() && !user.is_permanent_administrator() {
+                return self.audit(&action, Err(Error::no_administrator()));
+            }
+            change.put(identities, user.clone());
+            change.enforces = true;
+            Ok(token.clone())
+        })
+        .await
+    }
+
+    /// Revokes an identity. Returns whether there was one.
+    pub async fn revoke_identity(&self, name: String) -> Result<bool, Error> {
+        let action = format!("revoke identity {name}");
+        if self.call().backend().access().identities().has_records() {
+            let name = RecordName::User(name);
+            return self
+                .change_access(&action, async |identities, change| Ok(change.remove(identities, name.clone())))
+                .await;
+        }
+        let existed = self.identities().any(|identity| identity.name == name);
+        self.store_access(&action, Write::System(SystemWrite::RevokeIdentity { name }), Instant::now())
+            .await
+            .and(Ok(existed))
+    }
+}
+
+/// `Cluster.CreateToken`.
+pub async fn create(call: &Call, request: CreateTokenRequest) -> Result<CreateTokenResponse, Error> {
+    Ok(CreateTokenResponse { token: call.administration().await?.create_user(request).await? })
+}
+
+/// Removes an identity.
+pub async fn revoke(call: &Call, request: RevokeTokenRequest) -> Result<RevokeTokenResponse, Error> {
+    Ok(RevokeTokenResponse { existed: call.administration().await?.revoke_identity(request.name).await? })
+}
+
+/// `Cluster.ListTokens`.
+pub async fn list(call: &Call, _: ListTokensRequest) -> Result<ListTokensResponse, Error> {
+    let administration = call.administration().await?;
+    let uses = match call.backend().node() {
+        Ok(node) if administration.users().has_any() => LastUses::of_cluster(node).await,
+        _ => UseTimes::new(),
+    };
+    let identities = administration.users();
+    let revoked = |record| if let Record::RevokedCertificate(name) = record { Some(name) } else { None };
+    Ok(ListTokensResponse {
+        tokens: identities.users().map(|user| describe(user, &uses)).collect(),
+        revoked_certificates: identities.records().map_while(revoked).collect(),
+        is_pending: identities.is_empty() && identities.has_any(),
+    })
+}
+
+fn describe(user: &User, uses: &UseTimes) -> Token {
+    let now_ms = runtime::now().wall_ms;
+    let last_use = |secret: &Secret| uses.get(&secret.id()).copied();
+    let valid = user.secrets.iter().filter(|secret| secret.expires_ms.is_none_or(|at_ms| at_ms > now_ms));
+    let secret =
+        |it: &Secret| TokenSecret { created_ms: it.created_ms, expires_ms: it.expires_ms, last_used_ms: last_use(it) };
+    Token {
+        name: user.name.clone(),
+        grants: user.grants.iter().map(ToString::to_string).collect(),
+        admin: user.is_admin,
+        certificate: user.by_certificate,
+        created_ms: user.created_ms,
+        expires_ms: user.expires_ms,
+        roles: user.roles.clone(),
+        secrets: valid.map(secret).collect(),
+        last_used_ms: user.secrets.iter().filter_map(last_use).chain(uses.get(&user.owner.number()).copied()).max(),
+        disabled: !user.is_enabled,
+        commands: user.commands.clone().unwrap_or_default(),
+    }
+}
+
+/// `Cluster.UpdateToken`.
+pub async fn update(call: &Call, request: UpdateTokenRequest) -> Result<Token, Error> {
+    let UpdateTokenRequest { name, add_grants, remove_grants, add_roles: added, remove_roles, admin, disabled, ttl_ms } =
+        &request;
+    let administration = call.administration().await?;
+    let mut action = format!(
+        "change identity {name}:{}{}",
+        describe_edits(add_grants, remove_grants),
+        describe_edits(added, remove_roles)
+    );
+    action.extend(admin.map(|admin| format!(" admin={admin}")));
+    action.extend(disabled.map(|disabled| format!(" disabled={disabled}")));
+    action.extend(ttl_ms.map(|ttl_ms| format!(" ttl_ms={ttl_ms}")));
+    let changed = administration.change_access(&action, async |identities, change| {
+        let mut user = existing(identities, name)?;
+        edit_grants(&mut user.grants, add_grants, remove_grants)?;
+        for role in remove_roles {
+            let missing = || Error::NotFound(format!("{name} has no role {:?}", printable(role, NAME_BYTES_MAX)));
+            user.roles.remove(user.roles.iter().position(|own| own == role).ok_or_else(missing)?);
+        }
+        add_roles(&mut user, added);
+        user.is_enabled = disabled.map_or(user.is_enabled, |disabled| !disabled);
+        user.is_admin = admin.unwrap_or(user.is_admin);
+        if user.is_admin {
+            user.commands = None;
+            user.channels = None;
+        }
+        if let Some(ttl_ms) = *ttl_ms {
+            user.expires_ms = (ttl_ms > 0).then(|| runtime::now().wall_ms.saturating_add(ttl_ms));
+        }
+        change.put(identities, user.clone());
+        Ok(describe(&user, &UseTimes::new()))
+    });
+    changed.await
+}
+
+/// `Cluster.RotateToken`.
+pub async fn rotate(call: &Call, request: RotateTokenRequest) -> Result<CreateTokenResponse, Error> {
+    let RotateTokenRequest { name, password, grace_ms, finish } = request;
+    let administration = call.administration().await?;
+    if finish && (password.is_some() || grace_ms.is_some()) {
+        return Err(Error::invalid("the end of a rotation takes neither a password nor a time"));
+    }
+    let action = format!("{} the rotation of {name}", if finish { "finish" } else { "begin" });
+    let changed = administration.change_access(&action, async |identities, change| {
+        let mut user = existing(identities, &name)?;
+        let token = if finish { None } else { Some(administration.add_token(&mut user, password.as_deref()).await?) };
+        let older = user.secrets.len().saturating_sub(1);
+        if finish || grace_ms == Some(0) {
+            user.secrets.drain(..older);
+        } else if let Some(end_ms) = grace_ms.map(|grace_ms| runtime::now().wall_ms.saturating_add(grace_ms)) {
+            user.secrets[..older]
+                .iter_mut()
+                .for_each(|old| old.expires_ms = Some(old.expires_ms.unwrap_or(end_ms).min(end_ms)));
+        }
+        change.put(identities, user);
+        Ok(CreateTokenResponse { token })
+    });
+    changed.await
+}
+
+/// `Cluster.RevokeCertificate`.
+pub async fn revoke_certificate(
+    call: &Call,
+    request: RevokeCertificateRequest,
+) -> Result<RevokeCertificateResponse, Error> {
+    let administration = call.administration().await?;
+    let revocation = revocation_of(&request.serial, &request.name)
+        .ok_or_else(|| Error::invalid("write the serial number in hexadecimal, as `openssl x509 -serial` prints it"))?;
+    let action = format!("{} the certificate {revocation}", if request.lift { "accept" } else { "revoke" });
+    let changed = administration.change_access(&action, async |identities, change| {
+        let record = Record::RevokedCertificate(revocation.clone());
+        if request.lift {
+            change.remove(identities, record.name());
+        } else if call.caller().certificate() == Some(&revocation) {
+            return Err(Error::Refused("this call uses that certificate: revoke it with another one".to_owned()));
+        } else if !identities.is_revoked(&revocation) {
+            change.put(identities, record);
+        }
+        Ok(RevokeCertificateResponse { changed: !change.is_empty() })
+    });
+    changed.await
+}
+
+/// `Cluster.ImportUser`.
+pub async fn import(call: &Call, request: ImportUserRequest) -> Result<ImportUserResponse, Error> {
+    let ImportUserRequest { name, bucket, acl_rules, roles, grants } = request;
+    let administration = call.administration().await?;
+    let mut user = if acl_rules.is_empty() {
+        new_etcd_user(name)
+    } else {
+        let bucket = BucketName::new(bucket)?;
+        // A rule about a command that drey lacks has no effect.
+        acl::apply(call, acl::new_user(name, &bucket), &bucket, &acl_rules, |_| true).await?
+    };
+    add_roles(&mut user, &roles);
+    edit_grants(&mut user.grants, &grants, &[])?;
+    let action = format!("import identity {}", user.name);
+    let changed = administration.change_access(&action, async |identities, change| {
+        if identities.user(&user.name).is_none() {
+            change.put(identities, user.clone());
+        }
+        Ok(ImportUserResponse { created: !change.is_empty(), is_pending: identities.is_empty() })
+    });
+    changed.await
+}

@@ -1,0 +1,162 @@
+//! Logs who wrote which keys, for the buckets of `--audit-writes`. Values are never logged.
+
+use std::net::SocketAddr;
+
+use bytes::Bytes;
+use drey_core::Error;
+use drey_core::internal::{Operation, Reply, Write};
+use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::keyspace::{KeyspaceWrite, Outcome};
+use drey_core::operation::{BatchOp, TransactionOp};
+
+use super::ADMINISTERED;
+use crate::access::AccessSettings;
+use crate::live::records::printable_key;
+use crate::{Backend, Call};
+
+const KEYS_PER_LINE: usize = 32;
+
+/// A write in progress. It is logged when this is dropped, so also if its caller leaves.
+pub struct AuditedWrite {
+    identity: String,
+    from: SocketAddr,
+    bucket: BucketName,
+    action: &'static str,
+    /// The keys that it writes if its conditions hold, and those that it writes otherwise.
+    keys: [Vec<KeyRange>; 2],
+    is_certain: bool,
+}
+
+impl AuditedWrite {
+    /// Returns whether the writes to a bucket are logged.
+    pub fn is_wanted<B: Backend>(call: &Call<B>, bucket: &BucketName) -> bool {
+        AccessSettings::of(call.client())
+            .is_some_and(|it| it.audited.iter().any(|buckets| buckets.contains(bucket.as_str())))
+    }
+
+    /// Begins a task that may write these keys.
+    pub fn of_task<'a>(
+        call: &Call,
+        bucket: &BucketName,
+        keys: impl Iterator<Item = &'a Bytes>,
+    ) -> Option<Box<AuditedWrite>> {
+        AuditedWrite::is_wanted(call, bucket).then(|| {
+            AuditedWrite::new(call, bucket, "txn", [keys.cloned().map(KeyRange::of_key).collect(), Vec::new()])
+        })
+    }
+
+    /// Ends a task, with the keys that it has written.
+    pub fn end_task(mut self, written: Result<&[Bytes], &Error>) {
+        match written {
+            Ok(keys) => self.keys[0] = keys.iter().cloned().map(KeyRange::of_key).collect(),
+            Err(error) => self.fail(error),
+        }
+        self.is_certain = written.is_ok();
+    }
+
+    pub(crate) fn of<B: Backend>(call: &Call<B>, operation: &Operation) -> Option<Box<AuditedWrite>> {
+        let Operation::Write(command) = operation else { return None };
+        AuditedWrite::is_wanted(call, &command.bucket)
+            .then(|| AuditedWrite::new(call, &command.bucket, command.write.name(), keys_of(&command.write)))
+    }
+
+    pub(crate) fn end(mut self, answer: &Result<Reply, Error>) {
+        self.is_certain = answer.is_ok();
+        let has_succeeded = match answer {
+            Err(error) => return self.fail(error),
+            Ok(Reply::Put { applied, .. } | Reply::Delete { applied, .. } | Reply::Expire { applied, .. }) => *applied,
+            Ok(Reply::Txn { succeeded, .. }) => *succeeded,
+            Ok(Reply::Transaction { branch, .. } | Reply::Keyspace { outcome: Outcome::Branch(branch), .. }) => {
+                branch.succeeded
+            }
+            // It runs again with more room for its reply.
+            Ok(Reply::Keyspace { outcome: Outcome::Unfinished, .. }) => return self.keys.fill(Vec::new()),
+            Ok(_) => true,
+        };
+        self.keys[usize::from(has_succeeded)].clear();
+    }
+
+    fn new<B: Backend>(
+        call: &Call<B>,
+        bucket: &BucketName,
+        action: &'static str,
+        keys: [Vec<KeyRange>; 2],
+    ) -> Box<AuditedWrite> {
+        let identity = call.caller().name(&call.backend().access());
+        Box::new(AuditedWrite {
+            identity,
+            from: call.caller().address(),
+            bucket: bucket.clone(),
+            action,
+            keys,
+            is_certain: false,
+        })
+    }
+
+    fn fail(&mut self, error: &Error) {
+        if !matches!(error.plain(), Error::OutcomeUnknown | Error::DeadlineExceeded | Error::DataLoss(_)) {
+            self.keys.fill(Vec::new());
+        }
+    }
+}
+
+impl Drop for AuditedWrite {
+    fn drop(&mut self) {
+        let AuditedWrite { identity, from, bucket, action, .. } = &*self;
+        let bound = |key: &Option<Bytes>| format!("{:?}", printable_key(key.as_deref().unwrap_or_default()));
+        let show = |range: &KeyRange| match range.only_key() {
+            Some(_) => bound(&range.start),
+            None => format!("{}..{}", bound(&range.start), bound(&range.end)),
+        };
+        let verb = if self.is_certain { "wrote" } else { "may have written" };
+        for line in self.keys.iter().flat_map(|keys| keys.chunks(KEYS_PER_LINE)) {
+            let keys = line.iter().map(show).collect::<Vec<_>>().join(" ");
+            tracing::info!(target: ADMINISTERED, identity, %from, %bucket, action, keys, "audit: {verb}");
+        }
+    }
+}
+
+fn keys_of(write: &Write) -> [Vec<KeyRange>; 2] {
+    let of_ops = |ops: &Vec<BatchOp>| ops.iter().filter_map(key_of).collect();
+    let keys = match write {
+        Write::Put { key, .. } | Write::Delete { key, .. } | Write::Expire { key, .. } => {
+            vec![KeyRange::of_key(key.as_bytes().clone())]
+        }
+        Write::DeleteRange { range, .. } => vec![range.clone()],
+        Write::Batch { ops } => of_ops(ops),
+        Write::Txn { success, failure, .. } => return [success, failure].map(of_ops),
+        Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
+            return [&transaction.success, &transaction.failure].map(|ops| ops.iter().flat_map(keys_in).collect());
+        }
+        Write::Load { parts, .. } => {
+            parts.decode().iter().flatten().map(|part| KeyRange::of_key(part.key.as_bytes().clone())).collect()
+        }
+        // The changes of whole buckets have their own lines.
+        _ => Vec::new(),
+    };
+    [keys, Vec::new()]
+}
+
+fn keys_in(op: &TransactionOp) -> Vec<KeyRange> {
+    match op {
+        TransactionOp::Op(op) => Vec::from_iter(key_of(op)),
+        TransactionOp::Transaction(nested) => nested.success.iter().chain(&nested.failure).flat_map(keys_in).collect(),
+        TransactionOp::Set { key, .. } => vec![KeyRange::of_key(key.as_bytes().clone())],
+        TransactionOp::Remove { range, .. } => vec![range.clone()],
+        _ => Vec::new(),
+    }
+}
+
+fn key_of(op: &BatchOp) -> Option<KeyRange> {
+    use BatchOp::{Append, Delete, DeleteRange, Expire, Get, Increment, Put, Replace};
+    match op {
+        Get { .. } => None,
+        DeleteRange { range, .. } => Some(range.clone()),
+        Put { key, .. }
+        | Delete { key }
+        | Increment { key, .. }
+        | Append { key, .. }
+        | Replace { key, .. }
+        | Expire { key, .. } => Some(KeyRange::of_key(key.as_bytes().clone())),
+    }
+}

@@ -1,0 +1,29 @@
+//! A bucket gets a maximum size below its size, and then evicts keys.
+
+use drey_core::internal::{self, LimitsChange};
+use drey_core::name::KeyRange;
+use drey_core::operation::BatchOp;
+
+use crate::drills::client::{DrillClient, Stop, ensure, key, put};
+
+const HOUR_MS: u64 = 3_600_000;
+const PAGE_BYTES: usize = 300;
+const EVICTED_WITHIN_MS: u64 = 10_000;
+
+pub(super) fn quotas(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.use_new_bucket();
+    client.create(Some(HOUR_MS), None)?;
+    let page = |hours: u64| BatchOp::Put {
+        key: key(format!("page/{}", 9 - hours)),
+        value: vec![0; PAGE_BYTES].into(),
+        ttl_ms: Some(hours * HOUR_MS),
+    };
+    client.apply((2..9).map(page).chain([put("kept", "1")]))?;
+    let change = LimitsChange::new(Some(0), Some(5 * PAGE_BYTES as u64 / 2), Some(true));
+    client.succeeds(client.write(internal::Write::SetLimits(change).into()))?;
+    let until_ms = client.world.now_ms() + EVICTED_WITHIN_MS;
+    while client.list(KeyRange::default())?.len() > 3 && client.world.now_ms() < until_ms {}
+    let left = client.list(KeyRange::default())?;
+    let are_right = left.iter().map(|entry| &entry.key).eq(["kept", "page/1", "page/2"]);
+    ensure("an eviction takes as few keys as it must, and those that expire soonest", are_right, left)
+}
