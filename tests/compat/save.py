@@ -122,7 +122,7 @@ def write(scene, service):
     # This call exists since format 15.
     if if_there(lambda: service.kv.Load(messages.LoadRequest(bucket="fruits"))):
         scene.expected["elements"] = write_collections(scene)
-        scene.expected["replies"] = write_functions(scene)
+        scene.expected["replies"] = write_functions(scene) | write_access(scene, service)
     wait_for(lambda: all(service.get(bucket, b"brief") is None for bucket in BUCKETS), "a time to live ends")
 
 
@@ -163,6 +163,24 @@ def write_functions(scene: Scene) -> dict[str, str]:
     client.call("HSET", "timed", "stays", 1, "expires", 2)
     client.call("HPEXPIRE", "timed", TTL_MAX_MS, "FIELDS", 1, "expires")
     return {"FCALL times 1 timed": ":-1 :1"}
+
+
+def write_access(scene: Scene, service: Service) -> dict[str, str]:
+    """Writes a user, a role and an eviction, which exist since format 18. Returns commands with their replies."""
+    messages = service.messages
+    role = messages.SetRoleRequest(name="team", create=True, add_grants=["fruits/key-1*:read"])
+    if not if_there(lambda: service.cluster.SetRole(role)):
+        return {}
+    client = Connection(scene.address)
+    client.call("ACL", "SETUSER", "narrow", "on", ">password", "+get")
+    service.cluster.UpdateToken(messages.UpdateTokenRequest(name="narrow", add_roles=["team"]))
+    for name, max_bytes in (("bounded", 1_000), ("fruits", 1 << 30)):
+        service.buckets.Update(messages.UpdateBucketRequest(name=name, max_bytes=max_bytes, evicts=True))
+    client.pipeline([("SELECT", "bounded"), ("SETEX", "evicted", 3_600, bytes(2_000))])
+    wait_for(lambda: service.get("bounded", b"evicted") is None, "a key is evicted")
+    return {"AUTH narrow password": "+OK", "ACL DRYRUN narrow GET key-10": "+OK",
+            "ACL DRYRUN narrow GET key-2": "User narrow has no permissions to access the 'key-2' key",
+            "CONFIG GET maxmemory-policy": "maxmemory-policy volatile-ttl"}
 
 
 def write_history(service: Service) -> dict:
