@@ -37,9 +37,6 @@ OWN_WAYS = {
     "member promote 1": "drey start --join",
     "member update 1 --peer-urls=http://127.0.0.1:1": "drey start",
     "member remove 1": "drey remove",
-    **dict.fromkeys(["auth enable", "auth disable", "user add a:b", "user list", "user get a", "user delete a",
-                     "user grant-role a r", "user revoke-role a r", "role add r", "role list", "role get r",
-                     "role delete r", "role grant-permission r read a", "role revoke-permission r a"], "drey token"),
 }
 
 

@@ -27,10 +27,11 @@ from soak_faults import Faults
 from soak_hostile import HostileTenant
 from soak_procedures import Procedures
 from soak_quorum import Quorums
+from soak_rotation import Rotations
 from soak_schedule import Schedule
 from soak_timeline import Cancelled, Timeline
 
-CLAIMS = ("ready", "healthy", "safe", "removed", "revoked")
+CLAIMS = ("ready", "healthy", "safe", "removed", "revoked", "permitted")
 
 
 def parse_options():
@@ -84,7 +85,7 @@ def soak(options, cleanup, directory, timeline):
     procedures = Procedures(quorums)
     faults = Faults(cluster)
     kinds = [procedures.restart, procedures.replace, procedures.replace_disk, procedures.add, procedures.remove,
-             procedures.upgrade, procedures.revoke, procedures.crash,
+             procedures.upgrade, procedures.revoke, procedures.crash, Rotations(cluster).rotate,
              faults.fill_disk, faults.hang_disk, faults.freeze, faults.skew_clock]
     schedule = Schedule(timeline, kinds, options.seed)
     cleanup.callback(schedule.cancel)
