@@ -6,8 +6,8 @@ use crate::codec::Codec;
 use crate::collection::Failure;
 use crate::collection::operation::{Answer, Operation, Origin, Returned};
 
-/// Runs a task with [`Task::has_operations`], up to the first operation that is refused. Its caller learns the reason by
-/// sending that one as a command.
+/// Runs a task with [`Task::has_operations`], up to the first operation that is refused. Its caller learns the reason
+/// by sending that one as a command.
 pub fn run_operations(task: &Task, view: &mut Overlay) -> Outcome {
     let mut reply = Vec::with_capacity(64);
     let mut popped_bytes = 0;

@@ -4,7 +4,8 @@
 //! drey_login_ | base64 of: expires ms u64 | idle ms u64 | nonce | name length u8 | name | the sealed token
 //! ```
 //! The key is derived from the stored hash of the token. So each node can check a login without further state, and the
-//! login ends with its token. Its holder cannot recover the token, and a reader of the stored hash cannot forge a login.
+//! login ends with its token. Its holder cannot recover the token, and a reader of the stored hash cannot forge a
+//! login.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

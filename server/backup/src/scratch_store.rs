@@ -61,7 +61,8 @@ impl Values {
             *value = [&self.mark, place.as_flattened()].concat().into();
         }
         file.flush()?;
-        // This starts the writeback, while the disk is idle. Later, the syncs of a node on the same disk would wait for it.
+        // This starts the writeback, while the disk is idle. Later, the syncs of a node on the same disk would wait for
+        // it.
         #[cfg(target_os = "linux")]
         let _ = rustix::fs::fadvise(&self.file, start, None, rustix::fs::Advice::DontNeed);
         Ok(())

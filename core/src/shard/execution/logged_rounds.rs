@@ -21,7 +21,8 @@ use crate::types::Tick;
 const IN_FLIGHT_MAX: usize = 32;
 /// A round is logged only if so many waiting tasks, or all of them, have operations.
 const EXAMINED_TASKS_MAX: usize = 1_024;
-/// After a refusal, so many rounds run at the leader. Its cause, such as large elements or a full bucket, tends to last.
+/// After a refusal, so many rounds run at the leader. Its cause, such as large elements or a full bucket, tends to
+/// last.
 const ROUNDS_AFTER_REFUSAL: usize = 64;
 
 /// The logged rounds of an executor.

@@ -1,7 +1,7 @@
 //! The write that changes users, roles and revoked certificates.
 //!
-//! It replaces whole records, on the condition that they are still as its author has read them. So the rules of etcd and
-//! Redis stay outside of the state machine, and the write can be repeated.
+//! It replaces whole records, on the condition that they are still as its author has read them. So the rules of etcd
+//! and Redis stay outside of the state machine, and the write can be repeated.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! All users, roles and revoked certificates of a cluster. Copies share what they have in common.
 //!
-//! Until its first [`AccessChange`](super::AccessChange), a cluster has only identities, which the record of the members
-//! holds in the form of `system::identities`. From then on, each [`Record`] has a key of its own in the store.
+//! Until its first [`AccessChange`](super::AccessChange), a cluster has only identities, which the record of the
+//! members holds in the form of `system::identities`. From then on, each [`Record`] has a key of its own in the store.
 
 use std::sync::Arc;
 

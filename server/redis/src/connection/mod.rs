@@ -6,7 +6,8 @@
 //! - [`request`] parses requests, and [`output`] has the replies that wait to be sent;
 //! - [`session`] is the state of a connection, with [`transaction`] for `MULTI`;
 //! - [`batch`] runs commands on keys, [`keyspace`] those on whole buckets, and [`moves`] those on two;
-//! - [`task`] and [`operations`] bring commands to their bucket's executor, and [`blocking`] lets them wait for elements;
+//! - [`task`] and [`operations`] bring commands to their bucket's executor, and [`blocking`] lets them wait for
+//!   elements;
 //! - [`pops`] puts back the elements whose replies reach no client;
 //! - `functions` manages the libraries of a bucket;
 //! - [`subscriptions`] sends published messages, and notifications of changed keys;

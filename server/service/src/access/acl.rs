@@ -1,6 +1,7 @@
 //! Translates the rules of Redis's ACLs into a user, and back. A rule that drey cannot enforce is refused.
 //!
-//! Patterns hold in all numbered databases, as in Redis. If the administrator has selected another bucket, they hold there.
+//! Patterns hold in all numbered databases, as in Redis. If the administrator has selected another bucket, they hold
+//! there.
 
 use bytes::Bytes;
 use drey_core::Error;

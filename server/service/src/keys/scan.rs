@@ -113,7 +113,8 @@ async fn start<B: Backend>(call: &Call<B>, group: GroupId, mode: ReadMode, first
     Ok(pages)
 }
 
-/// Returns the bucket of a scan that reads the values of all its keys, or the elements of a range as `drey export` does.
+/// Returns the bucket of a scan that reads the values of all its keys, or the elements of a range as `drey export`
+/// does.
 fn exported_bucket(first: &Operation) -> Option<&BucketName> {
     let Operation::Read(_, _, read) = first else { return None };
     match read {

@@ -35,7 +35,8 @@ impl Keyspace<'_> {
         self.check_leases(ids).await
     }
 
-    /// Fails if a lease has a key that the caller may not write. As in etcd, it must neither renew nor join such a lease.
+    /// Fails if a lease has a key that the caller may not write. As in etcd, it must neither renew nor join such a
+    /// lease.
     async fn check_leases(self, ids: BTreeSet<u64>) -> Result<(), Error> {
         // The request keeps its memory for its own write.
         let part = self.call.new_part(self.call.left_ms());

@@ -1,7 +1,7 @@
 //! The tasks of the [queues](crate::workloads::queues) that consist of operations, so that their leader can log them.
 //!
-//! A marked element is also added to a hash, a set and a sorted set. It must be new in each, and a script that pops it must
-//! find it there.
+//! A marked element is also added to a hash, a set and a sorted set. It must be new in each, and a script that pops it
+//! must find it there.
 
 use bytes::Bytes;
 use drey_core::collection::internal::{Answer, Operation, ProgramBuilder, Returned, Verb};
