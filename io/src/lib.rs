@@ -130,7 +130,6 @@ pub mod internal {
     pub use crate::read_pool::client_of;
     pub use crate::released::{names_full_disk, remedy_in};
     pub use crate::runtime::stalls::ReadTime;
-    pub use crate::runtime::when_woken::when_woken;
 
     /// Returns the members, as far as a node knows them.
     pub fn members(node: &crate::NodeHandle) -> std::sync::Arc<drey_core::system::Members> {

@@ -15,7 +15,6 @@ mod time;
 #[cfg_attr(not(target_os = "linux"), path = "no_uring.rs")]
 mod uring;
 mod watchdog;
-pub(crate) mod when_woken;
 mod worker;
 
 pub use executor::{ExecutorConfig, ExecutorContext, ExecutorError, Executors, Pinning, StartError, start};

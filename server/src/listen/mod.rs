@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drey_io::internal::deferred_admission;
-use drey_io::internal::when_woken;
 use drey_io::{Admission, ShardHandle, Stream, TooManyConnections, metrics, runtime};
 use drey_service::internal::connect_deferred;
 use drey_service::{Backend, Budgets, Caller, Reload, Shards};
@@ -71,7 +70,7 @@ pub(crate) async fn serve_with(
             let deferred = deferred_admission(&stream);
             let served =
                 serve_protocols(backend, budgets, caller, stream, Stream::is_closed_by_peer, is_only_redis, deferred);
-            futures_lite::future::or(served, when_woken(late)).await;
+            futures_lite::future::or(served, late).await;
         }
         Err(why) => refuse::refuse(stream, &refuse::Reason::Full(why)).await,
     }

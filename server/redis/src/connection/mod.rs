@@ -47,7 +47,6 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_io::internal::when_woken;
 use drey_io::runtime;
 use drey_service::budgets::Closed;
 use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TimeSlice};
@@ -96,7 +95,7 @@ pub fn serve_transport(
     backend.node().into_iter().for_each(extend);
     let closed = async {
         // An error means that the connection will never be closed from here.
-        if when_woken(closed).await.is_err() {
+        if closed.await.is_err() {
             future::pending::<()>().await;
         }
         Ok(())
@@ -180,8 +179,7 @@ async fn serve_requests(call: &Call, connection: &Connection, has_waited: &Cell<
     let (session, aborted) = Session::new(call);
     connection.is_for_sentinel_clients.set(session.mode == Mode::Standalone);
     // What the node could refuse, it has refused by then. The outcome of the other commands is unknown.
-    future::or(read_and_run(call, connection, session, has_waited), async { when_woken(aborted).await.or(Ok(())) })
-        .await
+    future::or(read_and_run(call, connection, session, has_waited), async { aborted.await.or(Ok(())) }).await
 }
 
 async fn read_and_run(
