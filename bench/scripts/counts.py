@@ -8,7 +8,8 @@ One client sends each request after the reply to the last one, so that no batch 
 instructions, allocations and system calls of all threads, without those of an idle node in the same time. Wake-ups are
 the voluntary context switches of a second node, which runs at full speed. --check fails if the instructions of a
 release build exceed their budget by more than 3 %. Callgrind misses the allocations that the compiler has inlined; the
-tests `usual_calls` count all of them.
+tests `usual_calls` count all of them. The system calls include some reads of the clock, which need none without
+Valgrind.
 """
 
 import argparse
@@ -35,20 +36,20 @@ SET = f"SET key:__rand_int__ {'x' * 256}"
 # Each row has a Redis command with the depth of its pipeline, or options of the load generator. The last number is its
 # budget of instructions on x86-64. Earlier rows store what later ones read.
 ROWS = {
-    "put": ("--target drey --puts 100", 1, 0),
-    "get": ("--target drey --puts 0", 1, 0),
-    "put of etcd's API": ("--target etcd --puts 100", 1, 0),
-    "get of etcd's API": ("--target etcd --puts 0", 1, 0),
-    "SET, in pipelines of 16": (SET, 16, 0),
-    "SET": (SET, 1, 0),
-    "GET, in pipelines of 16": ("GET key:__rand_int__", 16, 0),
-    "GET": ("GET key:__rand_int__", 1, 0),
-    "a script on one key": (hot_key.LOADS["small script"], 1, 0),
-    "LPUSH, in pipelines of 16": ("LPUSH list job", 16, 0),
-    "LPUSH": ("LPUSH list job", 1, 0),
-    "RPOP": ("RPOP list", 1, 0),
-    "HSET": ("HSET hash __rand_int__ __rand_int__", 1, 0),
-    "ZADD": ("ZADD zset __rand_int__ __rand_int__", 1, 0),
+    "put": ("--target drey --puts 100", 1, 102_000),
+    "get": ("--target drey --puts 0", 1, 66_000),
+    "put of etcd's API": ("--target etcd --puts 100", 1, 132_100),
+    "get of etcd's API": ("--target etcd --puts 0", 1, 73_300),
+    "SET, in pipelines of 16": (SET, 16, 13_200),
+    "SET": (SET, 1, 71_700),
+    "GET, in pipelines of 16": ("GET key:__rand_int__", 16, 5_350),
+    "GET": ("GET key:__rand_int__", 1, 31_200),
+    "a script on one key": (hot_key.LOADS["small script"], 1, 160_500),
+    "LPUSH, in pipelines of 16": ("LPUSH list job", 16, 15_700),
+    "LPUSH": ("LPUSH list job", 1, 118_000),
+    "RPOP": ("RPOP list", 1, 136_000),
+    "HSET": ("HSET hash __rand_int__ __rand_int__", 1, 111_600),
+    "ZADD": ("ZADD zset __rand_int__ __rand_int__", 1, 112_000),
 }
 
 Counter = Callable[[Node], list[int]]
