@@ -8,8 +8,7 @@ One client sends each request after the reply to the last one, so that no batch 
 instructions, allocations and system calls of all threads, without those of an idle node in the same time. Wake-ups are
 the voluntary context switches of a second node, which runs at full speed. --check fails if the instructions of a
 release build exceed their budget by more than 3 %. Callgrind misses the allocations that the compiler has inlined; the
-tests `usual_calls` count all of them. The system calls include some reads of the clock, which need none without
-Valgrind.
+tests `usual_calls` count all of them.
 """
 
 import argparse
@@ -105,7 +104,8 @@ class Callgrind:
             return sum(map(int, re.findall(rf"^cfn=.*{function}.*\ncalls=(\d+)", text, re.MULTILINE)))
 
         # Outside of Valgrind, the vDSO reads the clock without a system call.
-        since = (int(instructions), calls("__rust_(?:re)?alloc"), int(system_calls) - calls("clock_gettime@"))
+        clock_reads = calls("clock_gettime(?:@|_via_syscall)")
+        since = (int(instructions), calls("__rust_(?:re)?alloc"), int(system_calls) - clock_reads)
         self.totals = [total + count for total, count in zip(self.totals, since, strict=True)]
         return self.totals
 
