@@ -24,7 +24,6 @@ const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("error", "ConditionFailed", NOT_OF_CORE),
     ("error", "DataLoss", NOT_OF_CORE),
     ("error", "Unauthenticated", NOT_OF_CORE),
-    ("error", "PermissionDenied", NOT_OF_CORE),
     ("error", "Explained", NOT_OF_CORE),
     ("fault", "drill interrupted", "calm groups seldom change their leaders"),
     ("request", "ChangesEnd", "only the shard itself sends it to its store"),

@@ -1,8 +1,8 @@
 //! A bucket gets a maximum size below its size, and then evicts keys.
 
-use drey_core::internal::{self, LimitsChange};
+use drey_core::internal::{self, LimitsChange, Policy};
 use drey_core::name::KeyRange;
-use drey_core::operation::BatchOp;
+use drey_core::operation::{BatchOp, ExtendedRead, Reply};
 
 use crate::drills::client::{DrillClient, Stop, ensure, key, put};
 
@@ -25,5 +25,10 @@ pub(super) fn quotas(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     while client.list(KeyRange::default())?.len() > 3 && client.world.now_ms() < until_ms {}
     let left = client.list(KeyRange::default())?;
     let are_right = left.iter().map(|entry| &entry.key).eq(["kept", "page/1", "page/2"]);
-    ensure("an eviction takes as few keys as it must, and those that expire soonest", are_right, left)
+    ensure("an eviction takes as few keys as it must, and those that expire soonest", are_right, left)?;
+    let listed = client.succeeds(client.read(ExtendedRead::Policies.of(client.bucket.clone())))?;
+    let entries = if let Reply::Entries(entries) = &listed { &entries[..] } else { &[] };
+    let own = entries.iter().flatten().find(|entry| entry.key == client.bucket.as_bytes());
+    let evicted_keys = own.and_then(|entry| Policy::decode(entry.value.clone())).map(|policy| policy.evicted_keys);
+    ensure("a group counts the evicted keys of each bucket", evicted_keys == Some(5), listed)
 }
