@@ -120,7 +120,7 @@ pub mod internal {
     pub use crate::backup::{LedGroup, RestoredIdentities, Shipped, WithIdentities};
     pub use crate::extension::extend_with;
     pub use crate::files::disk_probe::does_disk_hang;
-    pub use crate::memory::MemoryPlan;
+    pub use crate::memory::{MemoryPlan, spare_memory};
     pub use crate::metrics::log_writes::LogProgress;
     pub use crate::metrics::peer_traffic::PeerTraffic;
     pub use crate::node::key_counts::{KeyCount, recent_count};

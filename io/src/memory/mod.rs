@@ -54,6 +54,12 @@ pub fn memory_budget() -> u64 {
     }
 }
 
+/// Returns the bytes of the machine's memory that no process uses now. Within a limit, such as a container's, none is
+/// spare: a node there plans with all of it.
+pub fn spare_memory() -> u64 {
+    if system::is_limited() { 0 } else { system::unused().unwrap_or(0) }
+}
+
 /// The parts of a memory budget. Each is the most that its purpose may take, whatever its own
 /// setting says. What they leave is for the log, for applying entries, and for connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,6 +18,13 @@ pub(super) fn is_limited() -> bool {
     *IS_LIMITED.get_or_init(|| available() != of_machine())
 }
 
+/// Returns the bytes that the machine can give without swapping.
+pub(super) fn unused() -> Option<u64> {
+    let lines = fs::read_to_string("/proc/meminfo").ok()?;
+    let kib = lines.lines().find_map(|line| line.strip_prefix("MemAvailable:")?.strip_suffix("kB"))?;
+    kib.trim().parse::<u64>().ok()?.checked_mul(1 << 10)
+}
+
 fn find_available() -> Option<u64> {
     let read = |path| fs::read_to_string(path).unwrap_or_default();
     let of_cgroups = of_cgroups(&read("/proc/self/cgroup"), &read("/proc/self/mountinfo"));

@@ -19,6 +19,8 @@ use crate::source::Source;
 
 /// How many unreadable objects a restore tries to go around.
 const UNREADABLE_MAX: usize = 16;
+/// The part of the spare memory that a scratch store takes. It leaves the disk to a node on the same machine.
+const SPARE_MEMORY_ONE_IN: u64 = 8;
 
 /// Replays groups of one fork to one moment.
 pub(crate) struct Replayer<'a> {
@@ -107,7 +109,7 @@ impl<'a> Replayer<'a> {
         output: Output<'_>,
     ) -> Result<Replayed, ObjectError> {
         let directory = TempDir::new_in(self.scratch).map_err(|error| self.scratch_failed(&error))?;
-        let store = ScratchStore::create(directory.path());
+        let store = ScratchStore::create(directory.path(), drey_io::internal::spare_memory() / SPARE_MEMORY_ONE_IN);
         let replay = store.and_then(|store| Replay::new(store, self.source.folder(group), until.clone()));
         let mut replay = replay.map_err(|error| self.scratch_failed(&error))?;
         let ended = self.source.fetch(&plan.objects, |name, content| {

@@ -1,8 +1,8 @@
 //! The store in which a backup is replayed. Nothing in it has to survive a crash.
 //!
-//! Most bytes of a large backup are the large values of its base, and each is read about once. They go to one file
-//! without a name, which is never synced, and the engine gets their places. The values of later entries stay in the
-//! engine, because only that frees the space of overwritten ones.
+//! Most bytes of a large backup are the large values of its base, and each is read about once. They stay in spare
+//! memory, and the rest goes to one file without a name, which is never synced. The engine gets their places. The
+//! values of later entries stay in the engine, because only that frees the space of overwritten ones.
 
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
@@ -10,7 +10,7 @@ use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, Bytes};
 use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
@@ -30,9 +30,16 @@ pub(crate) struct ScratchStore<E = LsmStore> {
 }
 
 struct Values {
+    memory: Mutex<Memory>,
     file: File,
-    /// The start of each place: `mark | offset u64 | length u64 | checksum u64`. It is random, so no value has it.
+    /// The start of each place: `mark | index u64` in memory, or `mark | offset u64 | length u64 | checksum u64`. It is
+    /// random, so no value has it.
     mark: Vec<u8>,
+}
+
+struct Memory {
+    values: Vec<Bytes>,
+    left_bytes: u64,
 }
 
 fn failed(error: io::Error) -> StoreError {
@@ -40,21 +47,35 @@ fn failed(error: io::Error) -> StoreError {
 }
 
 impl ScratchStore {
-    pub(crate) fn create(directory: &Path) -> Result<ScratchStore, StoreError> {
+    pub(crate) fn create(directory: &Path, memory_bytes: u64) -> Result<ScratchStore, StoreError> {
         let engine = LsmStore::open(directory, LsmOptions::default())?;
         let mark = [0, 1].map(|half| RandomState::new().hash_one(half).to_be_bytes()).concat();
-        let values = Values { file: tempfile::tempfile_in(directory).map_err(failed)?, mark };
+        let memory = Mutex::new(Memory { values: Vec::new(), left_bytes: memory_bytes });
+        let values = Values { memory, file: tempfile::tempfile_in(directory).map_err(failed)?, mark };
         Ok(ScratchStore { engine, values: Arc::new(values), end: Some(0) })
     }
 }
 
 impl Values {
+    fn memory(&self) -> MutexGuard<'_, Memory> {
+        self.memory.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Replaces the large values of a batch by their places.
     fn append(&self, batch: &mut WriteSet, end: &mut u64) -> io::Result<()> {
         #[cfg(target_os = "linux")]
         let start = *end;
         let mut file = BufWriter::with_capacity(WRITTEN_AT_ONCE_BYTES, &self.file);
+        let mut memory = self.memory();
         for value in batch.changes.values_mut().flatten().filter(|value| value.len() >= VALUE_BYTES_MIN) {
+            if let Some(left_bytes) = memory.left_bytes.checked_sub(value.len() as u64) {
+                let index = memory.values.len() as u64;
+                memory.left_bytes = left_bytes;
+                // The value itself would keep its whole object in memory.
+                memory.values.push(Bytes::copy_from_slice(value));
+                *value = [&self.mark[..], &index.to_be_bytes()].concat().into();
+                continue;
+            }
             file.write_all(value)?;
             let place = [*end, value.len() as u64, xxh3_64(value)].map(u64::to_be_bytes);
             *end += value.len() as u64;
@@ -71,6 +92,9 @@ impl Values {
     /// Returns the value at a place, or none if the engine has the value itself.
     fn load(&self, stored: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let Some(mut place) = stored.strip_prefix(&self.mark[..]) else { return Ok(None) };
+        if place.len() == size_of::<u64>() {
+            return Ok(Some(self.memory().values[place.get_u64() as usize].clone()));
+        }
         let offset = place.get_u64();
         let mut value = vec![0; place.get_u64() as usize];
         self.file.read_exact_at(&mut value, offset).map_err(failed)?;
@@ -134,10 +158,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_large_values_of_the_base_go_to_the_file_and_damage_there_is_noticed() {
+    fn only_the_large_values_of_the_base_that_exceed_the_memory_go_to_the_file_and_damage_there_is_noticed() {
         let directory = tempfile::tempdir().unwrap();
-        let mut store = ScratchStore::create(directory.path()).unwrap();
-        let pairs = [("a", 2_000), ("b", 10), ("c", 3_000), ("d", 5_000)];
+        let mut store = ScratchStore::create(directory.path(), 1_600).unwrap();
+        let pairs = [("a", 2_000), ("b", 10), ("bb", 700), ("c", 3_000), ("d", 5_000)];
         let pairs = pairs.map(|(key, bytes)| (Bytes::from(key), Bytes::from(key.repeat(bytes))));
         for (key, value) in pairs.clone() {
             if key == "d" {
