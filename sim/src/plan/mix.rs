@@ -66,8 +66,12 @@ impl Plan {
         let value = (may_turn && rng.chance(per_mille)).then(|| *rng.pick(small_values(knob)))?;
         Some(match knob {
             _ if is_race => 2_000,
-            // With fewer bytes for each round trip, a group could not take what its clients write.
-            Knob::PiecesUnderWay => value * (400 / self.knob(Knob::PieceBytes).unwrap_or(400)).max(1),
+            // With fewer bytes for each round trip, a group could not take what its clients write. A real write in
+            // pieces is expensive, so it waits in the scheduler's queue, which drops it at its deadline. These do not.
+            Knob::PiecesUnderWay => {
+                let round_trip_bytes = (self.clients.value_bytes_max as usize / 2).max(400);
+                value * (round_trip_bytes / self.knob(Knob::PieceBytes).unwrap_or(round_trip_bytes)).max(1)
+            }
             // A link sends one fragment in each step, and a chunk must arrive before its transfer is given up.
             Knob::FragmentBytes if self.timing.snapshot_resume_timeout_ms < 5_000 => value.max(3_000),
             _ => value,
