@@ -25,6 +25,8 @@ WRITERS = 4
 RESERVE_BYTES = 256 << 20
 ANSWERED_WITHIN_S = 60
 FREED_WITHIN_S = 120
+# A leader hears of the space of other members within a tick after they report it.
+SPACE_HEARD_WITHIN_S = 1
 
 
 def arguments() -> argparse.Namespace:
@@ -117,12 +119,17 @@ def wait_for_space(data: Data) -> float:
     """Returns the seconds until all nodes report enough space and accept writes, or more than FREED_WITHIN_S."""
     began = time.monotonic()
     while time.monotonic() - began <= FREED_WITHIN_S:
-        # A leader hears of the space of other members a moment after they report it.
-        if all(service.disk_space().level == "enough" for service in data.services) and all(
-                data.put() for _ in range(20)):
-            break
+        if have_space(data):
+            time.sleep(SPACE_HEARD_WITHIN_S)
+            if have_space(data):
+                check(all(data.put() for _ in range(20)), "nodes that report enough space accept writes")
+                break
         time.sleep(0.2)
     return time.monotonic() - began
+
+
+def have_space(data: Data) -> bool:
+    return all(service.disk_space().level == "enough" for service in data.services)
 
 
 def script(cleanup: contextlib.ExitStack, directory: pathlib.Path, options: argparse.Namespace) -> None:

@@ -49,6 +49,23 @@ fn expired_fields_are_removed_and_reported() {
 }
 
 #[test]
+fn a_field_that_is_overwritten_right_after_its_time_is_reported_as_expired() {
+    let server = Server::start();
+    let mut client = server.connect();
+    let mut subscriber = server.connect();
+    client.check("HSET h a 1 b 2", ":2");
+    subscriber.check("SUBSCRIBE __keyspace@0__:h", "*3 $9 subscribe $16 __keyspace@0__:h :1");
+    for _ in 0..10 {
+        client.check("HPEXPIRE h 2 FIELDS 1 a", "*1 :1");
+        while client.request("HEXISTS h a") != ":0" {}
+        client.check("HSET h a 1", ":1");
+        for event in ["hexpire", "hexpired", "hset"] {
+            subscriber.expect(&format!("*3 $7 message $16 __keyspace@0__:h ${} {event}", event.len()));
+        }
+    }
+}
+
+#[test]
 fn many_fields_expire_at_once_and_are_all_removed() {
     let server = Server::with_time_for_scripts();
     let mut client = server.connect();

@@ -153,7 +153,7 @@ fn raw(
 
 pub(super) fn inputs() -> Vec<Input> {
     let own: Vec<Input> =
-        [reads(), writes(), batches(), buckets(), cluster(), others()].into_iter().flatten().collect();
+        [reads(), writes(), batches(), cluster(), others(), buckets()].into_iter().flatten().collect();
     let rows: BTreeSet<String> = own.iter().map(|input| input.row.clone()).collect();
     let nested = |row: &String| raw(row, "nested groups", ALL, |_| vec![nested_groups()]).refused("recursion limit");
     rows.iter().map(nested).chain(own).collect()
@@ -361,6 +361,12 @@ fn buckets() -> Vec<Input> {
             ..Default::default()
         })
         .refused("commands"),
+        // The node then counts the bucket in the background, which would be charged to a later row.
+        call("Buckets/Update", "a quota for a large bucket", |target| UpdateBucketRequest {
+            name: target.bucket.clone(),
+            max_bytes: Some(1 << 40),
+            ..Default::default()
+        }),
     ]
 }
 

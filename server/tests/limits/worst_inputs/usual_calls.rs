@@ -11,6 +11,7 @@ use drey_etcd_api as etcd;
 use prost::Message;
 
 use super::measured_node::MeasuredNode;
+use crate::support::http::Client;
 use crate::support::redis::Redis;
 
 /// The node may still allocate for a call after its reply. That is rounded away in a sample of so many calls.
@@ -113,6 +114,17 @@ fn check_commands(node: &mut MeasuredNode, client: &mut Redis) {
 #[test]
 fn grpc_calls_keep_their_budgets_of_allocations() {
     let mut node = MeasuredNode::start("--runtime epoll");
+    check_grpc_calls(&mut node, None);
+    let mut redis = Redis(BufReader::new(TcpStream::connect(&node.address).unwrap()));
+    assert_eq!(redis.request("ACL SETUSER default >root"), "+OK");
+    // This is default:root.
+    let headers = "authorization: Basic ZGVmYXVsdDpyb290\r\n";
+    let identity = r#"{"name": "app", "grants": ["default:write", "etcd:write"]}"#;
+    let created = Client::connect_to(node.address.parse().unwrap()).request("POST /v1/tokens", headers, identity);
+    check_grpc_calls(&mut node, Some(&format!("Bearer {}", created.json(201)["token"].as_str().unwrap())));
+}
+
+fn check_grpc_calls(node: &mut MeasuredNode, authorization: Option<&str>) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let socket = runtime.block_on(tokio::net::TcpStream::connect(&node.address)).unwrap();
     socket.set_nodelay(true).unwrap();
@@ -123,6 +135,7 @@ fn grpc_calls_keep_their_budgets_of_allocations() {
         let frame = Bytes::from([&[0][..], &(message.len() as u32).to_be_bytes(), &message].concat());
         let mut call = async || {
             let request = http::Request::post(format!("http://drey{path}")).header("content-type", "application/grpc");
+            let request = authorization.iter().fold(request, |request, value| request.header("authorization", *value));
             let (response, mut requests) = client.send_request(request.body(()).unwrap(), false).unwrap();
             requests.send_data(frame.clone(), true).unwrap();
             let mut body = response.await.unwrap().into_body();
@@ -131,7 +144,7 @@ fn grpc_calls_keep_their_budgets_of_allocations() {
             }
             assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
         };
-        check(&mut node, path, budget, &mut faults, || (), || runtime.block_on(call()));
+        check(node, path, budget, &mut faults, || (), || runtime.block_on(call()));
     }
     assert!(faults.is_empty(), "\n{faults}");
 }
