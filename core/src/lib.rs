@@ -113,6 +113,7 @@ pub mod internal {
     };
     pub use crate::input::Input;
     pub use crate::knobs::Knob;
+    pub use crate::machine::eviction::mark_default_ttls;
     pub use crate::machine::keys::{is_history, is_read_before_format, stretch_prefix};
     pub use crate::machine::settings::{LimitsChange, Policy};
     #[cfg(feature = "mutations")]

@@ -72,6 +72,7 @@ mod writes;
 pub use crate::codec::DecodeError;
 pub use crate::released::Replies;
 pub use digest::Digest;
+pub(crate) use quotas::eviction;
 pub(crate) use quotas::eviction::{CARRIED_TTL, SET_BY_CLIENT};
 pub(crate) use quotas::settings;
 pub use quotas::sizes::{BucketBound, BucketBounds};

@@ -129,6 +129,13 @@ impl Txn {
         Txn::default()
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copies_default_ttls(mut self, copies_default_ttls: bool) -> Txn {
+        self.request.copies_default_ttls = copies_default_ttls;
+        self
+    }
+
     /// Adds a comparison.
     #[must_use]
     pub fn when(mut self, key: impl Into<Bytes>, condition: Condition) -> Txn {

@@ -45,7 +45,12 @@ pub(crate) async fn describe(call: &Call, request: DescribeBucketRequest) -> Res
     let importing = imports::among(call, [&name]).await?.remove(&name).map(import);
     let policy = counts::policies(call, [&name]).await?.remove(&name);
     let count = counts::of_bucket(call, &info).await;
-    Ok(Bucket { importing, ..bucket(count, (info, history::describe(call, name).await?), is_protected, policy) })
+    let had_default_ttl = counts::had_default_ttl(call, &info, policy.as_ref());
+    Ok(Bucket {
+        importing,
+        had_default_ttl,
+        ..bucket(count, (info, history::describe(call, name).await?), is_protected, policy)
+    })
 }
 
 /// `Buckets.List`.
@@ -94,6 +99,7 @@ fn bucket(count: KeyCount, (info, history): Described, is_protected: bool, polic
         importing: None,
         evicts,
         evicted_keys,
+        had_default_ttl: false,
     }
 }
 

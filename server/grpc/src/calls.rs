@@ -7,7 +7,7 @@ use drey_client::proto::{
     ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, OpenSessionRequest, OpenSessionResponse,
     PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
 };
-use drey_core::internal::{Command, Entry, Reply, Write};
+use drey_core::internal::{Command, Entry, Reply, Write, mark_default_ttls};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::Moment;
 use drey_core::printable::printable;
@@ -280,12 +280,16 @@ impl WriteRequest for TxnRequest {
     }
 
     fn into_command(self) -> Result<Command, Error> {
+        let mut success = convert::batch_ops(self.success)?;
+        if self.copies_default_ttls {
+            mark_default_ttls(&mut success);
+        }
         Ok(Command {
             bucket: BucketName::new(self.bucket)?,
             id: convert::write_id(self.id),
             write: Write::Txn {
                 compare: self.compare.into_iter().map(convert::compare).collect::<Result<_, _>>()?,
-                success: convert::batch_ops(self.success)?,
+                success,
                 failure: convert::batch_ops(self.failure)?,
             },
         })

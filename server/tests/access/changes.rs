@@ -193,6 +193,31 @@ fn a_key_with_the_default_ttl_is_never_evicted() {
     until(|| client.request("SET b 1").starts_with("-OOM"));
 }
 
+#[test]
+fn a_copied_or_reverted_default_ttl_does_not_make_a_key_evictable() {
+    let site = Site::start(&[]);
+    site.run("update default --ttl 1h").done();
+    let mut client = site.redis(&site.root);
+    for line in ["MSET a 1 b 1 c 1", "RPUSH d job", "MOVE a 1", "COPY b b DB 2"] {
+        assert!(!client.request(line).starts_with('-'), "{line}");
+    }
+    for line in ["create values", "copy default values c", "create lists", "copy default lists d"] {
+        site.run(line).done();
+    }
+    site.run("create past --ttl 1h --history 1h").done();
+    let version = site.run("put past e 1").done().json()["version"].clone();
+    for line in ["del past e", "update past --ttl none", &format!("revert past --to {version} --yes")] {
+        site.run(line).done();
+    }
+    for (bucket, key) in [("db1", "a"), ("db2", "b"), ("values", "c"), ("lists", "d"), ("past", "e")] {
+        assert_eq!([client.request(&format!("SELECT {bucket}")), client.request("SET page 1 EX 9999")], ["+OK"; 2]);
+        site.run(&format!("update {bucket} --max-bytes 1 --evict")).done();
+        until(|| client.request("EXISTS page") == ":0");
+        let ttl_s: i64 = client.request(&format!("TTL {key}"))[1..].parse().unwrap();
+        assert!((3_000..=3_600).contains(&ttl_s), "{bucket}: {ttl_s}");
+    }
+}
+
 #[tokio::test]
 async fn a_member_joins_after_the_default_bucket_has_got_a_limit() {
     let mut cluster = Cluster::start_single();

@@ -86,7 +86,7 @@ pub(super) fn request(calls: &mut impl Calls, bucket: &str, request: &Request) -
             };
             let compare = compare.into_iter().map(compared).collect();
             let [success, failure] = [success, failure].map(|ops| ops.into_iter().map(to_op).collect());
-            let response = calls.txn(proto::TxnRequest { bucket, compare, success, failure, id: None })?;
+            let response = calls.txn(proto::TxnRequest { bucket, compare, success, failure, ..Default::default() })?;
             let (succeeded, version) = (response.succeeded, Version(response.version));
             Reply::Txn { succeeded, version, results: from_results(response.results) }
         }

@@ -7,12 +7,12 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::settings::Policy;
+use super::settings::{LimitsChange, Policy};
 use crate::archive::is_unfinished;
 use crate::knobs::Knob;
 use crate::limits::TTL_MS_MAX;
 use crate::limits::{BATCH_BYTES_MAX, HISTORY_WRITE_BYTES_MAX};
-use crate::machine::applier::{Applier, NewValue, Outcome, TargetBucket};
+use crate::machine::applier::{Applier, Failure, NewValue, Outcome, TargetBucket};
 use crate::machine::next_expiry::bad_index_entry;
 use crate::machine::record::Bucket;
 use crate::machine::state::Machine;
@@ -28,6 +28,8 @@ pub(crate) const SET_BY_CLIENT: &[u8] = &[1];
 /// A flag in the time to live of an operation: it comes from another key, so it may be the bucket's default.
 /// The released type of operations has no room for another field.
 pub(crate) const CARRIED_TTL: u64 = 1 << 62;
+/// The flags of a time to live that may be the default of another bucket.
+const COPIED_DEFAULT_TTL: u64 = CARRIED_TTL | 1 << 61;
 /// An eviction leaves this part of the maximum size free, so that not each write needs one.
 const FREED_PART: u64 = 32;
 /// The most keys and bytes that one eviction reads.
@@ -54,7 +56,25 @@ pub(in crate::machine) fn carries_ttl(op: &BatchOp) -> bool {
 }
 
 pub(in crate::machine) fn without_flag(ttl_ms: Option<u64>) -> Option<u64> {
-    ttl_ms.map(|all| all.checked_sub(CARRIED_TTL).filter(|ttl_ms| (1..=TTL_MS_MAX).contains(ttl_ms)).unwrap_or(all))
+    ttl_ms.map(|all| match all & !COPIED_DEFAULT_TTL {
+        ttl_ms @ 1..=TTL_MS_MAX if all & CARRIED_TTL != 0 => ttl_ms,
+        _ => all,
+    })
+}
+
+/// Marks the times to live in a branch of a [`Write::Txn`] as copies of a default, so that their keys are not evicted.
+pub fn mark_default_ttls(ops: &mut [BatchOp]) {
+    for op in ops {
+        if let BatchOp::Put { ttl_ms: Some(ttl_ms), .. } | BatchOp::Expire { ttl_ms: Some(ttl_ms), .. } = op
+            && (1..=TTL_MS_MAX).contains(ttl_ms)
+        {
+            *ttl_ms |= COPIED_DEFAULT_TTL;
+        }
+    }
+}
+
+fn copies_default_ttl(op: &BatchOp) -> bool {
+    matches!(op, BatchOp::Put { ttl_ms, .. } | BatchOp::Expire { ttl_ms, .. } if *ttl_ms > Some(COPIED_DEFAULT_TTL))
 }
 
 impl Machine {
@@ -83,6 +103,14 @@ impl Machine {
 }
 
 impl Applier<'_> {
+    /// Treats a bucket that has received a default time to live like one that has had its own.
+    pub(in crate::machine) fn note_default_ttls(&mut self, name: &BucketName, ops: &[BatchOp]) -> Result<(), Failure> {
+        if ops.iter().any(copies_default_ttl) && self.machine.policy(name).is_none_or(|it| !it.had_default_ttl) {
+            self.set_limits(name, &LimitsChange { had_default_ttl: true, ..LimitsChange::new(None, None, None) })?;
+        }
+        Ok(())
+    }
+
     pub(in crate::machine) fn evict(&mut self, name: &BucketName, step: u64, bytes: u64) -> Outcome {
         let target = &self.target(name)?;
         let Some(mut policy) = self.machine.policy(name).filter(|it| it.evicts && it.step == step).cloned() else {

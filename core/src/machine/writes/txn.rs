@@ -52,6 +52,7 @@ impl Applier<'_> {
     ) -> Outcome {
         let evaluated = self.evaluate(bucket, Conditional::Txn { compare, success, failure })?;
         let (succeeded, version) = (evaluated.branch.succeeded, evaluated.version);
+        self.note_default_ttls(bucket, if succeeded { success } else { failure })?;
         Ok(Reply::Txn { succeeded, version, results: evaluated.into_results() })
     }
 }

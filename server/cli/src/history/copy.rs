@@ -5,11 +5,12 @@
 
 use std::collections::HashMap;
 use std::ffi::OsString;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use drey_client::proto::{Entry, KeyRange};
-use drey_client::{Code, Error, Scan};
+use drey_client::proto::{Condition, Entry, KeyRange};
+use drey_client::{Batch, Code, Error, Scan, Txn};
 use drey_service::text::numbers::{format_count, format_quantity};
 use redis_protocol::resp2::types::OwnedFrame;
 use serde::Serialize;
@@ -63,12 +64,13 @@ pub(super) async fn copy(context: &mut Context, args: CopyArgs) -> Result<(), Fa
         return Err(Failure::usage("cannot copy", "both buckets are the same", "drey copy --help"));
     }
     let target = context.client.describe_bucket(&args.to).await.map_err(|error| failed(context, &args, &error))?;
-    let has_default_ttl = target.default_ttl_ms.is_some();
+    let source = context.client.describe_bucket(&args.from).await.map_err(|error| failed(context, &args, &error))?;
     let mut copier = Copier {
         context,
         args: &args,
-        has_default_ttl,
-        values: Writer::new(context.client.bucket(&args.to), has_default_ttl),
+        has_default_ttl: target.default_ttl_ms.is_some(),
+        copies_default_ttls: source.had_default_ttl,
+        values: Writer::new(context.client.bucket(&args.to), &source, &target),
         connections: [context.redis_connection(), context.redis_connection()],
         counts: Counts::default(),
         first_refusal: None,
@@ -109,6 +111,7 @@ struct Copier<'a> {
     context: &'a Context,
     args: &'a CopyArgs,
     has_default_ttl: bool,
+    copies_default_ttls: bool,
     values: Writer,
     /// To the source and to the target.
     connections: [Connection; 2],
@@ -190,7 +193,7 @@ impl Copier<'_> {
             // All limits have this class of error. A refusal for another reason recurs with the first part.
             OwnedFrame::Error(error) if error.starts_with("ERR ") => Box::pin(self.copy_in_parts(&key)).await?,
             OwnedFrame::Error(error) => self.count_refusal(&key, &error),
-            _ => self.counts.copied += 1,
+            _ => self.finish_collection(&key).await?,
         }
         Ok(())
     }
@@ -212,9 +215,25 @@ impl Copier<'_> {
             OwnedFrame::Null => {}
             OwnedFrame::Integer(0) => self.counts.kept += 1,
             OwnedFrame::Error(error) => self.count_refusal(key, &error),
-            _ => self.counts.copied += 1,
+            _ => self.finish_collection(key).await?,
         }
         discarded.map_err(|error| failed(self.context, self.args, &error))
+    }
+
+    /// Counts a copied collection. The commands of Redis cannot say that its time to live may be a default.
+    async fn finish_collection(&mut self, key: &Bytes) -> Result<(), Failure> {
+        let failed = |error| failed(self.context, self.args, &error);
+        if self.copies_default_ttls
+            && let mut present =
+                self.present(&[Entry { key: key.clone(), ..Entry::default() }]).await.map_err(failed)?
+            && let Some(Entry { ttl_ms: Some(ttl_ms), version, .. }) = present.remove(key)
+        {
+            let expire = Batch::new().expire(key.clone(), Some(Duration::from_millis(ttl_ms)));
+            let txn = Txn::new().when(key.clone(), Condition::version_is(version)).then(expire);
+            self.context.client.bucket(&self.args.to).txn(txn.copies_default_ttls(true)).await.map_err(failed)?;
+        }
+        self.counts.copied += 1;
+        Ok(())
     }
 
     fn count_refusal(&mut self, key: &[u8], why: &str) {

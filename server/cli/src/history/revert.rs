@@ -85,7 +85,7 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
         let next = format!("the same command with --to {to_version} --yes");
         return Err(Failure::new(Exit::Refused, "nothing was reverted", "the changes were not confirmed", next));
     }
-    let mut writer = Writer::new(context.client.bucket(name), described.default_ttl_ms.is_some());
+    let mut writer = Writer::new(context.client.bucket(name), &described, &described);
     let written = write_all(&mut writer, context, name, differences(context)?).await;
     summary = Summary { counts: writer.written, written: true, ..summary };
     written.map_err(|failure| {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_client::proto::{Condition, Entry};
+use drey_client::proto::{self, Condition, Entry};
 use drey_client::{Batch, Bucket, Error, Txn};
 
 use super::diff::{Counts, Difference};
@@ -17,6 +17,7 @@ const REPLACED_PER_WRITTEN: usize = 32;
 pub(super) struct Writer {
     bucket: Bucket,
     has_default_ttl: bool,
+    copies_default_ttls: bool,
     waiting: Vec<Difference>,
     bytes: usize,
     pub written: Counts,
@@ -25,8 +26,16 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    pub(super) fn new(bucket: Bucket, has_default_ttl: bool) -> Writer {
-        Writer { bucket, has_default_ttl, waiting: Vec::new(), bytes: 0, written: Counts::default(), conflicts: None }
+    pub(super) fn new(bucket: Bucket, source: &proto::Bucket, target: &proto::Bucket) -> Writer {
+        Writer {
+            bucket,
+            has_default_ttl: target.default_ttl_ms.is_some(),
+            copies_default_ttls: source.had_default_ttl,
+            waiting: Vec::new(),
+            bytes: 0,
+            written: Counts::default(),
+            conflicts: None,
+        }
     }
 
     /// Adds a difference, and writes those that wait if they are enough.
@@ -74,6 +83,6 @@ impl Writer {
                 Some(Entry { key, value, .. }) => batch.put(key, value),
             };
         }
-        txn.then(batch)
+        txn.then(batch).copies_default_ttls(self.copies_default_ttls)
     }
 }

@@ -4,13 +4,13 @@
 //! from the old one, if it has not changed meanwhile. A failure in between leaves it in both.
 
 use bytes::Bytes;
-use drey_core::internal::{Command, Entry, Reply, Write};
+use drey_core::internal::{Command, Entry, Reply, Write, mark_default_ttls};
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Condition, ReadMode, WriteId};
+use drey_core::operation::{BatchOp, Condition, ReadMode, WriteId};
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
-use drey_service::Call;
-use drey_service::internal::{kv, wrong_reply};
+use drey_service::internal::{counts, kv, wrong_reply};
+use drey_service::{Call, buckets};
 
 use super::batch;
 use crate::commands::{CopyOptions, Invocation, key};
@@ -32,7 +32,7 @@ pub(super) async fn copy(call: &Call, bucket: &BucketName, arguments: &[Bytes]) 
     let CopyOptions { bucket: target, replaces } = CopyOptions::parse(arguments)?;
     let (from, to) = (key(&arguments[0])?, key(&arguments[1])?);
     let Some(entry) = read(call, bucket, &from).await? else { return Ok(Value::Integer(0)) };
-    let written = put(call, target.as_ref().unwrap_or(bucket), &to, entry, replaces).await?;
+    let written = put(call, bucket, target.as_ref().unwrap_or(bucket), &to, entry, replaces).await?;
     Ok(Value::Integer(written.is_some().into()))
 }
 
@@ -49,7 +49,7 @@ pub(super) async fn move_key(call: &Call, bucket: &BucketName, arguments: &[Byte
     for _ in 0..ATTEMPTS_MAX {
         let Some(entry) = read(call, bucket, &key).await? else { return Ok(Value::Integer(0)) };
         let version = entry.version;
-        let Some(written) = put(call, &target, &key, entry, false).await? else { return Ok(Value::Integer(0)) };
+        let Some(written) = put(call, bucket, &target, &key, entry, false).await? else { return Ok(Value::Integer(0)) };
         if delete(call, bucket, &key, version).await? {
             return Ok(Value::Integer(1));
         }
@@ -74,17 +74,25 @@ async fn read(call: &Call, bucket: &BucketName, key: &Key) -> Result<Option<Entr
 /// Returns the version of the key, if it was written.
 async fn put(
     call: &Call,
+    source: &BucketName,
     bucket: &BucketName,
     key: &Key,
     entry: Entry,
     replaces: bool,
 ) -> Result<Option<Version>, Error> {
-    let condition = (!replaces).then_some(Condition::Exists(false));
+    let compare = Vec::from_iter((!replaces).then(|| (key.clone(), Condition::Exists(false))));
     let ttl_ms = entry.ttl_ms.map(|ttl_ms| ttl_ms.max(1));
-    let write = Write::Put { key: key.clone(), value: entry.value, ttl_ms, condition, return_previous: false };
+    let mut success = vec![BatchOp::Put { key: key.clone(), value: entry.value, ttl_ms }];
+    if ttl_ms.is_some() {
+        let info = buckets::describe(call, source.clone()).await?;
+        if counts::had_default_ttl(call, &info, counts::policies(call, [source]).await?.get(source)) {
+            mark_default_ttls(&mut success);
+        }
+    }
+    let write = Write::Txn { compare, success, failure: Vec::new() };
     loop {
         match apply(call, bucket, write.clone()).await {
-            Ok(Reply::Put { applied, version, .. }) => return Ok(applied.then_some(version)),
+            Ok(Reply::Txn { succeeded, version, .. }) => return Ok(succeeded.then_some(version)),
             Ok(other) => return Err(wrong_reply(&other)),
             Err(error) if is_unwritten(bucket, &error) => batch::create(call, bucket).await?,
             Err(error) => return Err(error),

@@ -118,6 +118,9 @@ pub(crate) struct Bucket {
     evicts: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     evicted_keys: Option<u64>,
+    /// The time to live of a key may be a default. Only the description of one bucket has this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    had_default_ttl: Option<bool>,
 }
 
 impl Bucket {
@@ -143,6 +146,7 @@ impl From<(KeyCount, Described)> for Bucket {
             is_protected: None,
             evicts: None,
             evicted_keys: None,
+            had_default_ttl: None,
         }
     }
 }
@@ -260,8 +264,9 @@ async fn described(call: &Call, name: BucketName) -> Result<Json<Bucket>, Refusa
     let info = buckets::describe(call, name.clone()).await?;
     let is_protected = counts::protected(call, [&name]).await?.contains(&name).then_some(true);
     let policy = counts::policies(call, [&name]).await?.remove(&name);
+    let had_default_ttl = counts::had_default_ttl(call, &info, policy.as_ref()).then_some(true);
     let bucket = Bucket::from((counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?)));
-    Ok(Json(Bucket { is_protected, ..bucket }.with_policy(policy.as_ref())))
+    Ok(Json(Bucket { is_protected, had_default_ttl, ..bucket }.with_policy(policy.as_ref())))
 }
 
 /// The result of a change of a bucket's protection.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
+use drey_core::internal::mark_default_ttls;
 use drey_core::limits::BATCH_OPS_MAX;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Condition, OpResult, Write};
@@ -38,6 +39,10 @@ pub struct Txn {
     #[serde(default, deserialize_with = "bounded")]
     #[schemars(length(max = BATCH_OPS_MAX))]
     failure: Vec<Op>,
+    /// The times to live in `success` are copied from a bucket with `had_default_ttl`, so they do not make their keys
+    /// evictable.
+    #[serde(default)]
+    copies_default_ttls: bool,
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -190,10 +195,14 @@ impl TryFrom<Batch> for Write {
 impl TryFrom<Txn> for Write {
     type Error = Error;
 
-    fn try_from(Txn { compare, success, failure }: Txn) -> Result<Write, Error> {
+    fn try_from(Txn { compare, success, failure, copies_default_ttls }: Txn) -> Result<Write, Error> {
+        let mut success = operations(success)?;
+        if copies_default_ttls {
+            mark_default_ttls(&mut success);
+        }
         Ok(Write::Txn {
             compare: compare.into_iter().map(Into::into).collect(),
-            success: operations(success)?,
+            success,
             failure: operations(failure)?,
         })
     }

@@ -5,11 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
+use drey_core::internal::Policy;
 use drey_core::limits::{BYTES_COUNTED_MAX, KEYS_COUNTED_MAX};
 use drey_core::name::BucketName;
 use drey_core::operation::ReadMode;
 use drey_core::operation::{BucketInfo, HistoryInfo};
 use drey_core::system::Permission;
+use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_io::calls::{protection, quotas};
 pub use drey_io::internal::KeyCount;
 use drey_io::internal::recent_count;
@@ -46,6 +48,12 @@ pub async fn policies<'a>(
 ) -> Result<quotas::Policies, Error> {
     let Ok(node) = call.backend().node() else { return Ok(quotas::Policies::new()) };
     quotas::among(node, ReadMode::Linearizable, buckets).await
+}
+
+/// Returns whether the time to live of a key may be a default. A cluster of an earlier format does not record that.
+pub fn had_default_ttl(call: &Call, bucket: &BucketInfo, policy: Option<&Policy>) -> bool {
+    call.backend().access().format() >= FORMAT_WITH_FORKS
+        && (bucket.default_ttl_ms.is_some() || policy.is_some_and(|policy| policy.had_default_ttl))
 }
 
 /// Returns those of these buckets that are protected. The caller must have checked that it may see them.

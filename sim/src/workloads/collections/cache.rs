@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use drey_core::internal::{self, LimitsChange};
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Operation, ReadMode, ReadOp, Reply, Write};
+use drey_core::operation::{BatchOp, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 
 use super::write_to;
@@ -80,6 +80,12 @@ impl Workload for Cache {
                     .into()
             }
             Action::Cache => put(KEPT_KEYS + rng.below(100), rng.below(400), Some(*rng.pick(&[2_000, TTL_MS, TTL_MS]))),
+            Action::Keep(number) if rng.chance(300) => {
+                let mut success =
+                    vec![BatchOp::Put { key: key(number), value: "copied".into(), ttl_ms: Some(TTL_MS / 2) }];
+                internal::mark_default_ttls(&mut success);
+                Write::Txn { compare: Vec::new(), success, failure: Vec::new() }
+            }
             Action::Keep(number) => put(number, 10, None),
             Action::Read(number) => {
                 let get = ReadOp::Get { bucket: bucket(), key: key(number) };
