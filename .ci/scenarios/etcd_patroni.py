@@ -16,11 +16,11 @@ OWN_MACHINE = ["unshare", "--map-user=nobody", "--pid", "--ipc", "--mount-proc",
 
 
 class Server:
-    def __init__(self, name, directory, etcd3):
+    def __init__(self, name, directory, settings, store="etcd3"):
         self.name, self.log, self.file = name, directory / f"{name}.log", directory / f"{name}.yaml"
         self.address, api = (f"127.0.0.1:{port}" for port in free_ports(2))
         self.file.write_text(json.dumps({
-            "scope": "shop", "name": name, "etcd3": etcd3,
+            "scope": "shop", "name": name, store: settings,
             "restapi": {"listen": api, "connect_address": api},
             # Patroni accepts no shorter TTL.
             "bootstrap": {"dcs": {"ttl": 20, "loop_wait": 2, "retry_timeout": 9},

@@ -141,6 +141,11 @@ pub mod internal {
         pub use crate::system::access::*;
     }
 
+    /// Flags, sessions and locks, as Consul's API has them.
+    pub mod locks {
+        pub use crate::operation::keyspace::locks::*;
+    }
+
     /// The fields of protobuf messages.
     pub mod protobuf {
         pub use crate::codec::protobuf::*;

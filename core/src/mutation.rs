@@ -114,6 +114,8 @@ mutations! {
     ImportTakesOtherWrites = 162, "a bucket that is importing takes the writes of other clients";
     ImportRepeatsSteps = 163, "a step of an import is applied whatever its sequence number is";
     DefaultTtlEvicted = 164, "a key is evicted although its time to live is the default of its bucket";
+    HeldLockAcquired = 165, "a session acquires a lock that another one holds";
+    LockDelayIgnored = 166, "a session acquires a lock within the lock delay of its last holder";
 }
 
 impl ExtraMutation {

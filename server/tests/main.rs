@@ -9,6 +9,7 @@ mod cli;
 mod client;
 mod cluster;
 mod conformance;
+mod consul;
 mod durability;
 mod etcd;
 mod grpc;

@@ -25,6 +25,7 @@ use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged}
 use crate::machine::reply::sizes::ReplySizes;
 use crate::machine::state::Machine;
 use crate::name::{BucketName, Key, KeyRange};
+use crate::operation::keyspace::locks::Attributes;
 use crate::operation::typed::{Entry, Reply};
 use crate::store::{Read, StoreError};
 use crate::types::{LogIndex, Term, Version};
@@ -102,6 +103,8 @@ pub(super) enum NewValue<'a> {
     Put(&'a ValueRecord),
     /// The same with a lease, or 0, in a bucket with history.
     Leased(&'a ValueRecord, u64),
+    /// The same with its attributes.
+    Whole(&'a ValueRecord, u64, &'a Attributes),
     /// It removes the value.
     Delete,
     /// It removes a value whose time to live has ended.
@@ -111,7 +114,7 @@ pub(super) enum NewValue<'a> {
 impl NewValue<'_> {
     pub(super) fn recent_kind(self, key: Bytes) -> RecentKind {
         match self {
-            NewValue::Put(record) | NewValue::Leased(record, _) => {
+            NewValue::Put(record) | NewValue::Leased(record, _) | NewValue::Whole(record, ..) => {
                 let (value, content) = record.shown();
                 RecentKind::put(key, value, record.expiry_ms, content)
             }
@@ -285,7 +288,7 @@ impl<'a> Applier<'a> {
             Lineage::first(version)
         };
         let new = match new {
-            NewValue::Put(record) | NewValue::Leased(record, _) => Some(record),
+            NewValue::Put(record) | NewValue::Leased(record, _) | NewValue::Whole(record, ..) => Some(record),
             NewValue::Delete | NewValue::Expire => None,
         };
         // A head comes here only for another time to live.

@@ -225,7 +225,7 @@ impl Catalog {
         // The estimate is from the start of the read, and this state may be a later one.
         let clock_ms = clock_ms.max(self.clock_ms);
         let mut entry = header.entry(key.as_bytes().clone(), value, clock_ms);
-        if header.lineage.lease != 0
+        if header.lineage.deleting_lease() != 0
             && let Some(history) = self.histories.get(bucket)
         {
             entry.ttl_ms =

@@ -6,9 +6,10 @@
 //!          generation u32 | configuration; format 2 lacks `counted since`, format 1 also `walls ahead`
 //! bucket   format u8 = 1 | flags u8 | created version u64 | created ms u64 | [default ttl u64] | [max bytes u64]
 //!          | [emptied version u64]
-//! value    flags u8 | version u64 | [expiry u64] | [created u64 | puts u64] | [lease u64] | value
+//! value    flags u8 | version u64 | [expiry u64] | [created u64 | puts u64] | [lease u64]
+//!          | [client's flags u64 | lock index u64] | value
 //! ```
-//! Only a bucket with history writes `created`, `puts` and `lease`. With a flag, the value is the head
+//! Only a bucket with history writes the fields after `expiry`. With a flag, the value is the head
 //! of a [collection](crate::collection). The storage engine adds checksums.
 
 use std::ops::ControlFlow;
@@ -20,6 +21,7 @@ use crate::collection::Summary;
 use crate::machine::entry::Stamp;
 use crate::machine::keys::{self, Generation};
 use crate::name::BucketName;
+use crate::operation::keyspace::locks::{Attributes, Behavior};
 use crate::operation::typed::{Content, Entry};
 use crate::operation::{BucketInfo, KeyValue};
 use crate::store::{Read, StoreError};
@@ -40,6 +42,9 @@ const HAS_EXPIRY: u8 = 1;
 const WAS_REPLACED: u8 = 1 << 1;
 const HAS_LEASE: u8 = 1 << 2;
 const IS_HEAD: u8 = 1 << 3;
+const HAS_ATTRIBUTES: u8 = 1 << 4;
+const IS_LOCKED: u8 = 1 << 5;
+const OUTLASTS_LOCK: u8 = 1 << 6;
 
 /// A group's position. It changes in the same write set as the data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -263,8 +268,8 @@ impl StoredRecord {
     }
 
     pub(super) fn key_value(self, key: Bytes, clock_ms: u64) -> KeyValue {
-        let Lineage { created, puts, lease } = self.header.lineage;
-        KeyValue { entry: self.entry(key, clock_ms).into(), created, puts, lease }
+        let Lineage { created, puts, lease, attributes } = self.header.lineage;
+        KeyValue { entry: self.entry(key, clock_ms).into(), created, puts, lease, attributes }
     }
 
     /// See [`ValueHeader::entry`].
@@ -288,17 +293,29 @@ pub(super) struct Lineage {
     pub(super) puts: u64,
     /// The lease that the key belongs to, or 0.
     pub(super) lease: u64,
+    pub(super) attributes: Attributes,
 }
 
 impl Lineage {
     /// Returns the lineage of a new key. It takes no space in a record.
     pub(super) fn first(version: Version) -> Lineage {
-        Lineage { created: version, puts: 1, lease: 0 }
+        Lineage { created: version, puts: 1, lease: 0, attributes: Attributes::NONE }
     }
 
-    /// Returns the lineage after another put, which takes the key from its lease.
-    pub(super) fn next(self) -> Lineage {
-        Lineage { created: self.created, puts: self.puts.saturating_add(1), lease: 0 }
+    /// Returns the lineage after another put. A lock ends with its lease.
+    pub(super) fn next(self, lease: u64) -> Lineage {
+        let lock = if lease == self.lease { self.attributes.lock } else { None };
+        Lineage {
+            created: self.created,
+            puts: self.puts.saturating_add(1),
+            lease,
+            attributes: Attributes { lock, ..self.attributes },
+        }
+    }
+
+    /// Returns the lease whose end deletes the key, or 0.
+    pub(super) fn deleting_lease(self) -> u64 {
+        if self.attributes.lock == Some(Behavior::Release) { 0 } else { self.lease }
     }
 }
 
@@ -313,7 +330,7 @@ pub(super) struct ValueHeader {
 
 impl ValueHeader {
     pub(super) fn encode(self, value: &[u8]) -> Bytes {
-        let ValueHeader { version, expiry_ms, lineage: Lineage { created, puts, lease }, is_head } = self;
+        let ValueHeader { version, expiry_ms, lineage: Lineage { created, puts, lease, attributes }, is_head } = self;
         let was_replaced = (created, puts) != (version, 1);
         let optional = [
             expiry_ms.map(|expiry_ms| (HAS_EXPIRY, expiry_ms)),
@@ -321,13 +338,24 @@ impl ValueHeader {
             was_replaced.then_some((WAS_REPLACED, puts)),
             (lease != 0).then_some((HAS_LEASE, lease)),
         ];
+        let attributes_bytes = if attributes == Attributes::NONE { 0 } else { 16 };
         // With the exact capacity, a put costs one allocation.
-        let mut out = Vec::with_capacity(1 + 8 + 8 * optional.iter().flatten().count() + value.len());
+        let mut out =
+            Vec::with_capacity(1 + 8 + 8 * optional.iter().flatten().count() + attributes_bytes + value.len());
         out.put_u8(if is_head { IS_HEAD } else { 0 });
         out.put_u64_le(version.0);
         for (flag, number) in optional.into_iter().flatten() {
             out[0] |= flag;
             out.put_u64_le(number);
+        }
+        if attributes_bytes > 0 {
+            out[0] |= match attributes.lock {
+                None => HAS_ATTRIBUTES,
+                Some(Behavior::Delete) => HAS_ATTRIBUTES | IS_LOCKED,
+                Some(Behavior::Release) => HAS_ATTRIBUTES | IS_LOCKED | OUTLASTS_LOCK,
+            };
+            out.put_u64_le(attributes.flags);
+            out.put_u64_le(attributes.lock_index);
         }
         out.put_slice(value);
         out.into()
@@ -335,18 +363,24 @@ impl ValueHeader {
 
     /// Returns the header of a record, and its value.
     pub(super) fn decode(mut record: &[u8]) -> Result<(ValueHeader, &[u8]), DecodeError> {
-        let flags =
-            known_flags(record.try_get_u8().map_err(|_| TRUNCATED)?, HAS_EXPIRY | WAS_REPLACED | HAS_LEASE | IS_HEAD)?;
+        let known = HAS_EXPIRY | WAS_REPLACED | HAS_LEASE | IS_HEAD | HAS_ATTRIBUTES | IS_LOCKED | OUTLASTS_LOCK;
+        let flags = known_flags(record.try_get_u8().map_err(|_| TRUNCATED)?, known)?;
         let mut number = || record.try_get_u64_le().map_err(|_| TRUNCATED);
         let version = Version(number()?);
         let expiry_ms = if flags & HAS_EXPIRY == 0 { None } else { Some(number()?) };
         let (created, puts) = if flags & WAS_REPLACED == 0 { (version, 1) } else { (Version(number()?), number()?) };
         let lease = if flags & HAS_LEASE == 0 { 0 } else { number()? };
+        let attributes = if flags & HAS_ATTRIBUTES == 0 {
+            Attributes::NONE
+        } else {
+            let behavior = if flags & OUTLASTS_LOCK == 0 { Behavior::Delete } else { Behavior::Release };
+            Attributes { flags: number()?, lock_index: number()?, lock: (flags & IS_LOCKED != 0).then_some(behavior) }
+        };
         Ok((
             ValueHeader {
                 version,
                 expiry_ms,
-                lineage: Lineage { created, puts, lease },
+                lineage: Lineage { created, puts, lease, attributes },
                 is_head: flags & IS_HEAD != 0,
             },
             record,

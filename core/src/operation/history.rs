@@ -3,6 +3,7 @@
 use super::{ChangeKind, Entry};
 use crate::codec::{Codec, codec};
 use crate::codec::{Cursor, DecodeError};
+use crate::operation::keyspace::locks::Attributes;
 use crate::types::Version;
 
 /// Names a state of a bucket with history.
@@ -57,6 +58,8 @@ pub struct KeyValue {
     pub puts: u64,
     /// The lease that the key belongs to, or 0.
     pub lease: u64,
+    #[doc(hidden)]
+    pub attributes: Attributes,
 }
 
 impl KeyValue {
@@ -65,12 +68,17 @@ impl KeyValue {
 
     /// Describes a key.
     pub fn new(entry: Entry, created: Version, puts: u64, lease: u64) -> KeyValue {
-        KeyValue { entry, created, puts, lease }
+        KeyValue { entry, created, puts, lease, attributes: Attributes::NONE }
     }
 
     /// Returns its approximate size in a reply.
     pub fn size(&self) -> usize {
-        self.entry.key.len() + self.entry.value.len() + KeyValue::OVERHEAD_BYTES
+        self.entry.key.len() + self.entry.value.len() + KeyValue::OVERHEAD_BYTES + self.attributes_len()
+    }
+
+    /// Returns the bytes that its attributes add, with the lease in front of them.
+    fn attributes_len(&self) -> usize {
+        if self.attributes == Attributes::NONE { 0 } else { 8 + self.attributes.encoded_len() }
     }
 }
 
@@ -96,7 +104,8 @@ pub struct KeyHistory {
     pub more: bool,
 }
 
-/// This bit of `puts` says that a lease follows. Without one, the bytes are those of format 13.
+/// This bit of `puts` says that a lease follows. Without one, the bytes are those of format 13. If that lease is
+/// 0, the real one follows with the attributes, since format 18.
 const HAS_LEASE: u64 = 1 << 63;
 
 impl Codec for KeyValue {
@@ -104,6 +113,10 @@ impl Codec for KeyValue {
         self.entry.put(out);
         self.created.put(out);
         match self.lease {
+            lease if self.attributes != Attributes::NONE => {
+                [self.puts | HAS_LEASE, 0, lease].iter().for_each(|number| number.put(out));
+                self.attributes.put(out);
+            }
             0 => (self.puts & !HAS_LEASE).put(out),
             lease => [self.puts | HAS_LEASE, lease].iter().for_each(|number| number.put(out)),
         }
@@ -111,12 +124,16 @@ impl Codec for KeyValue {
 
     fn take(input: &mut Cursor, depth: usize) -> Result<KeyValue, DecodeError> {
         let (entry, created, puts) = (Entry::take(input, depth)?, Version(input.u64()?), input.u64()?);
-        let lease = if puts & HAS_LEASE == 0 { 0 } else { input.u64()? };
-        Ok(KeyValue { entry, created, puts: puts & !HAS_LEASE, lease })
+        let (lease, attributes) = match input.optional_u64(puts & HAS_LEASE != 0)? {
+            Some(0) => (input.u64()?, Attributes::take(input, depth)?),
+            lease => (lease.unwrap_or(0), Attributes::NONE),
+        };
+        Ok(KeyValue { entry, created, puts: puts & !HAS_LEASE, lease, attributes })
     }
 
     fn encoded_len(&self) -> usize {
-        self.entry.encoded_len() + if self.lease == 0 { 16 } else { 24 }
+        self.entry.encoded_len()
+            + if self.lease == 0 && self.attributes == Attributes::NONE { 16 } else { 24 + self.attributes_len() }
     }
 }
 

@@ -37,9 +37,13 @@ impl Write {
             Write::Delete { .. } => "delete",
             // The writes of leases change when keys expire.
             Write::Expire { .. }
-            | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::RevokeWithin { .. } | Of::Renew { .. }) => {
-                "expire"
-            }
+            | Write::Keyspace(
+                Of::Grant { .. }
+                | Of::GrantSession { .. }
+                | Of::Revoke { .. }
+                | Of::RevokeWithin { .. }
+                | Of::Renew { .. },
+            ) => "expire",
             Write::Batch { .. } | Write::Load { .. } | Write::Replicate { .. } => "batch",
             Write::Txn { .. }
             | Write::Transaction(_)
@@ -101,6 +105,7 @@ impl Write {
             | Write::Keyspace(
                 Of::Transaction { .. }
                 | Of::Grant { .. }
+                | Of::GrantSession { .. }
                 | Of::Revoke { .. }
                 | Of::RevokeWithin { .. }
                 | Of::Renew { .. },
@@ -136,7 +141,9 @@ impl Write {
             | Write::Replay { .. }
             | Write::SetFunctions { .. }
             | Write::Keyspace(Of::Create { .. }) => SpaceNeeded::OnDisk,
-            Write::Put { .. } | Write::Load { .. } | Write::Keyspace(Of::Grant { .. }) => SpaceNeeded::InBucket,
+            Write::Put { .. } | Write::Load { .. } | Write::Keyspace(Of::Grant { .. } | Of::GrantSession { .. }) => {
+                SpaceNeeded::InBucket
+            }
             Write::Batch { .. }
             | Write::Txn { .. }
             | Write::Transaction(_)
@@ -192,7 +199,13 @@ impl Write {
             | Write::Replicate { .. }
             | Write::SetFunctions { .. }
             | Write::Keyspace(Of::Create { .. } | Of::Compact { .. } | Of::Import { .. })
-            | Write::Keyspace(Of::Grant { .. } | Of::Revoke { .. } | Of::RevokeWithin { .. } | Of::Renew { .. }) => 0,
+            | Write::Keyspace(
+                Of::Grant { .. }
+                | Of::GrantSession { .. }
+                | Of::Revoke { .. }
+                | Of::RevokeWithin { .. }
+                | Of::Renew { .. },
+            ) => 0,
         }
     }
 

@@ -6,6 +6,7 @@ use super::keyspace::{Found, Query};
 use super::{BatchOp, Condition, KeyValue, OpResult};
 use crate::codec::codec;
 use crate::name::{Key, KeyRange};
+use crate::operation::keyspace::locks::{Action, GuardedOp, Unmet};
 use crate::types::Version;
 
 /// A superset of [`Write::Txn`](super::Write::Txn). All comparisons, also the nested ones, see the
@@ -104,6 +105,9 @@ pub enum TransactionOp {
         /// Whether to return their entries.
         with_previous: bool,
     },
+    /// An operation with a condition of its own. Only in a keyspace.
+    #[doc(hidden)]
+    Guarded(GuardedOp),
 }
 
 /// The read of a range in a [`Transaction`].
@@ -148,6 +152,9 @@ pub enum TransactionResult {
         /// Their entries.
         previous: Vec<KeyValue>,
     },
+    /// The key after a guarded operation, and why that has failed.
+    #[doc(hidden)]
+    Guarded { entry: Option<KeyValue>, unmet: Option<Unmet> },
 }
 
 /// The list of a [`Transaction`] that was applied.
@@ -205,6 +212,14 @@ impl Transaction {
                 Some(key) => BatchOp::Delete { key: Key::unchecked(key.clone()) },
                 None => BatchOp::DeleteRange { range: range.clone(), return_keys: false },
             }),
+            TransactionOp::Guarded(GuardedOp { key, action, .. }) => match action {
+                Action::Put { value, .. } => {
+                    ops.push(BatchOp::Put { key: key.clone(), value: value.clone(), ttl_ms: None })
+                }
+                Action::SetFlags(_) => ops.push(BatchOp::Append { key: key.clone(), value: Bytes::new() }),
+                Action::Delete => ops.push(BatchOp::Delete { key: key.clone() }),
+                Action::Check | Action::Read => {}
+            },
             TransactionOp::Scan(_) | TransactionOp::Query(_) | TransactionOp::Transaction(_) => {}
         });
         ops
@@ -231,6 +246,7 @@ codec! {
         3: Query(query),
         4: Set { key, value, lease, with_previous },
         5: Remove { range, with_previous },
+        6: Guarded(op),
     }
 }
 codec! { struct RangeRead { range, limit, reverse, keys_only, at } }
@@ -242,6 +258,7 @@ codec! {
         3: Found(found),
         4: Set(previous),
         5: Removed { count, previous },
+        6: Guarded { entry, unmet },
     }
 }
 codec! { struct Branch { succeeded, results } }

@@ -28,7 +28,7 @@ impl Cost {
 
     /// Measures a command. The match has no default arm, so that no new write counts as cheap by accident.
     pub fn of(command: &Command) -> Cost {
-        use KeyspaceWrite::{Compact, Create, Grant, Import, Renew, Revoke, RevokeWithin, Transaction};
+        use KeyspaceWrite::{Compact, Create, Grant, GrantSession, Import, Renew, Revoke, RevokeWithin, Transaction};
         let cost = Cost { bytes: command.encoded_len(), items: 0, depends_on_data: false };
         match &command.write {
             Write::Replicate { step: ReplicationStep::Load { .. }, .. } => Cost { depends_on_data: true, ..cost },
@@ -47,7 +47,7 @@ impl Cost {
             | Write::Evict { .. }
             | Write::Keyspace(Revoke { .. } | RevokeWithin { .. }) => Cost { depends_on_data: true, ..cost },
             Write::Put { .. } | Write::Delete { .. } | Write::Expire { .. } | Write::Replay { .. } => cost,
-            Write::Keyspace(Create { .. } | Import { .. } | Grant { .. } | Renew { .. }) => cost,
+            Write::Keyspace(Create { .. } | Import { .. } | Grant { .. } | GrantSession { .. } | Renew { .. }) => cost,
             // Later entries and purges remove the data, in bounded steps.
             Write::DropBucket { .. } | Write::RenameBucket { .. } | Write::SetHistory { .. } => cost,
             Write::Compact { .. } | Write::Keyspace(Compact { .. }) => cost,

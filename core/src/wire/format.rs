@@ -19,7 +19,7 @@
 //! | 15 | [collections](crate::collection), and the tasks of blocked clients |
 //! | 16 | buffers in the pages of collections |
 //! | 17 | each entry has the cluster's format; bounds on what a write stores and returns; tenants of sessions; entries that end an outage; a flag in replies for values that begin like a collection; functions of buckets; fields that expire; patches of bitmaps; the present [limits](crate::limits), with writes in pieces and messages in fragments; links between rounds; replaced values by version |
-//! | 18 | the interval, the forks and the verifications of continuous backups; protections that also refuse to delete nearly all keys; the limits of forwarded reads; the importing state; copies that another leader continues; separated values in the engine `lsm`; operations on collections; users, roles and grants for keys; changed limits and evictions |
+//! | 18 | the interval, the forks and the verifications of continuous backups; protections that also refuse to delete nearly all keys; the limits of forwarded reads; the importing state; copies that another leader continues; separated values in the engine `lsm`; operations on collections; users, roles and grants for keys; changed limits and evictions; the flags, sessions and guarded operations of Consul's API |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not

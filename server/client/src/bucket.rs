@@ -23,7 +23,7 @@ has_request_id!(ReplicateRequest);
 /// cheap.
 #[derive(Debug, Clone)]
 pub struct Bucket {
-    client: Client,
+    pub(crate) client: Client,
     name: String,
 }
 

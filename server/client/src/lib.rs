@@ -60,6 +60,8 @@ mod codec;
 #[cfg(feature = "transport")]
 mod election;
 #[cfg(feature = "transport")]
+mod flags;
+#[cfg(feature = "transport")]
 mod history;
 #[cfg(feature = "transport")]
 mod live;

@@ -136,6 +136,13 @@ impl Txn {
         self
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flags_of_version(mut self, version: Option<u64>) -> Txn {
+        self.request.flags_of_version = version;
+        self
+    }
+
     /// Adds a comparison.
     #[must_use]
     pub fn when(mut self, key: impl Into<Bytes>, condition: Condition) -> Txn {

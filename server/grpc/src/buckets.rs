@@ -9,6 +9,7 @@ use drey_core::internal::{LimitsChange, Policy};
 use drey_core::name::BucketName;
 use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
+use drey_service::internal::consul::ConsulKeyspace;
 use drey_service::internal::counts::{self, Described, KeyCount};
 use drey_service::internal::{imports, protection, quotas};
 use drey_service::{Call, history, json};
@@ -46,11 +47,9 @@ pub(crate) async fn describe(call: &Call, request: DescribeBucketRequest) -> Res
     let policy = counts::policies(call, [&name]).await?.remove(&name);
     let count = counts::of_bucket(call, &info).await;
     let had_default_ttl = counts::had_default_ttl(call, &info, policy.as_ref());
-    Ok(Bucket {
-        importing,
-        had_default_ttl,
-        ..bucket(count, (info, history::describe(call, name).await?), is_protected, policy)
-    })
+    let history = history::describe(call, name.clone()).await?;
+    let has_flags = history.is_some() && ConsulKeyspace::is_supported(call);
+    Ok(Bucket { has_flags, importing, had_default_ttl, ..bucket(count, (info, history), is_protected, policy) })
 }
 
 /// `Buckets.List`.
@@ -100,6 +99,7 @@ fn bucket(count: KeyCount, (info, history): Described, is_protected: bool, polic
         evicts,
         evicted_keys,
         had_default_ttl: false,
+        has_flags: false,
     }
 }
 

@@ -14,7 +14,7 @@ use drey_core::printable::printable;
 use drey_core::{Error, Version, ViewId};
 use drey_service::internal::scan::{PageWithCall, Scan, scan_at, scan_elements};
 use drey_service::internal::search::Search;
-use drey_service::internal::{kv, largest, records, wrong_reply};
+use drey_service::internal::{consul, kv, largest, records, wrong_reply};
 use drey_service::internal::{roles, users};
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::live::activity;
@@ -57,6 +57,7 @@ pub(crate) fn has_values(path: &str) -> bool {
                 | "Kv/Batch"
                 | "Kv/Txn"
                 | "Kv/Load"
+                | "Buckets/PutWithFlags"
                 | "Buckets/Import"
                 | "Buckets/Replicate"
         )
@@ -70,7 +71,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Kv/DeleteRange" => call.unary(write::<DeleteRangeRequest>).await,
         "/drey.v1.Kv/Batch" => call.unary(write::<BatchRequest>).await,
         "/drey.v1.Kv/Load" => call.unary(write::<import::UndecodedLoad>).await,
-        "/drey.v1.Kv/Txn" => call.unary(write::<TxnRequest>).await,
+        "/drey.v1.Kv/Txn" => call.unary(txn).await,
         "/drey.v1.Kv/GetMany" => call.unary(get_many).await,
         "/drey.v1.Kv/OpenSession" => call.unary(open_session).await,
         "/drey.v1.Kv/Scan" => call.stream(scan).await,
@@ -88,6 +89,8 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Buckets/Protect" => call.unary(buckets::protect).await,
         "/drey.v1.Buckets/Update" => call.unary(buckets::update).await,
         "/drey.v1.Buckets/LargestKeys" => call.unary(largest::largest_keys).await,
+        "/drey.v1.Buckets/PutWithFlags" => call.unary(consul::put_with_flags).await,
+        "/drey.v1.Buckets/ScanFlags" => call.unary(consul::scan_flags).await,
         "/drey.v1.Buckets/Import" => call.unary(import::import).await,
         "/drey.v1.Buckets/Replicate" => call.unary(import::replicate).await,
 
@@ -312,6 +315,13 @@ pub(crate) async fn write<Q: WriteRequest>(call: &Call, request: Q) -> Result<Q:
     }
     let reply = kv::write(call, request.into_command()?).await?;
     Q::response(reply)
+}
+
+/// `Kv.Txn`.
+pub(crate) async fn txn(call: &Call, request: TxnRequest) -> Result<TxnResponse, Error> {
+    let Some(version) = request.flags_of_version.map(drey_core::Version) else { return write(call, request).await };
+    consul::check_count(request.items())?;
+    TxnRequest::response(Box::pin(consul::write_with_former_flags(call, request.into_command()?, version)).await?)
 }
 
 async fn write_oversized<Q: WriteRequest>(call: &Call, request: Q) -> Result<Q::Response, Error> {

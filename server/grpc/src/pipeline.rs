@@ -86,7 +86,7 @@ async fn answer(call: &Call, asked: Option<Asked>) -> Result<Answer, Refusal> {
         Some(Asked::Put(request)) => Answer::Put(write(call, request).await?),
         Some(Asked::Delete(request)) => Answer::Delete(write(call, request).await?),
         Some(Asked::Batch(request)) => Answer::Batch(write(call, request).await?),
-        Some(Asked::Txn(request)) => Answer::Txn(write(call, request).await?),
+        Some(Asked::Txn(request)) => Answer::Txn(crate::calls::txn(call, request).await?),
         None => return Err(Refusal::unimplemented("the message has no call that this node knows")),
     })
 }

@@ -9,7 +9,7 @@
 //! - [`values`] has the types that parameters share;
 //! - [`mod@answer`] has the replies, and [`events`] those without an end;
 //! - [`dashboard`] is the page for browsers;
-//! - [`rpc`] carries the calls of another protocol, and [`hangup`] ends them with their connection;
+//! - [`rpc`] and [`http_api`] carry the calls of other protocols, and [`hangup`] ends them with their connection;
 //! - [`openapi`] describes the calls, from the same table and types;
 //! - [`origin`] decides which web pages may call.
 
@@ -22,6 +22,7 @@ mod conditions;
 mod dashboard;
 mod events;
 mod hangup;
+mod http_api;
 mod openapi;
 mod origin;
 mod parameters;
@@ -31,11 +32,13 @@ mod routes;
 mod rpc;
 mod values;
 
+use http_body_util::Full;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
 use drey_io::hyper_io::{HyperIo, HyperTimer};
+use drey_service::internal::HttpApi;
 use drey_service::rpc::{Format, Route, Router};
 use drey_service::{AnyBackend, BoxedBody, Call, Caller, Client, Protocol, Socket, large_json};
 use futures_lite::future::{self, BoxedLocal};
@@ -57,6 +60,13 @@ const HEADERS_TIMEOUT: Duration = Duration::from_secs(75);
 /// is a little too long still fits, and gets a clear error.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 
+/// The protocol of a request.
+enum Claimed {
+    Rest,
+    Rpc(Route),
+    Http(&'static dyn HttpApi),
+}
+
 /// Serves a connection that speaks HTTP/1, until either side ends it.
 pub fn serve(
     backend: AnyBackend,
@@ -65,12 +75,29 @@ pub fn serve(
     stream: Socket,
     router: Router,
 ) -> BoxedLocal<hyper::Result<()>> {
+    serve_with(backend, client, caller, stream, router, None)
+}
+
+/// Like [`serve`], with the calls of another HTTP API.
+#[doc(hidden)]
+pub fn serve_with(
+    backend: AnyBackend,
+    client: Rc<Client>,
+    caller: Caller,
+    stream: Socket,
+    router: Router,
+    api: Option<&'static dyn HttpApi>,
+) -> BoxedLocal<hyper::Result<()>> {
     let stream = Watched::new(stream);
     let watched = stream.clone();
     let service = service_fn(move |request: Request<Incoming>| {
         let (mut head, body) = request.into_parts();
-        let (call, route) = call_of(backend.clone(), Rc::clone(&client), &caller, router, &mut head);
-        watched.watch(route.is_some());
+        let (call, route) = call_of(backend.clone(), Rc::clone(&client), &caller, router, api, &mut head);
+        watched.watch(match route {
+            Claimed::Rest => false,
+            Claimed::Rpc(_) => true,
+            Claimed::Http(api) => api.may_block(&head),
+        });
         async move { Ok::<_, Infallible>(answer(&call, route, head, body).await) }
     });
     let connection = http1::Builder::new()
@@ -117,8 +144,21 @@ pub fn answer_request(
     router: Router,
     request: Request<Incoming>,
 ) -> BoxedLocal<Response<BoxedBody>> {
+    answer_request_with(backend, client, caller, router, None, request)
+}
+
+/// Like [`answer_request`], with the calls of another HTTP API.
+#[doc(hidden)]
+pub fn answer_request_with(
+    backend: AnyBackend,
+    client: Rc<Client>,
+    caller: &Caller,
+    router: Router,
+    api: Option<&'static dyn HttpApi>,
+    request: Request<Incoming>,
+) -> BoxedLocal<Response<BoxedBody>> {
     let (mut head, body) = request.into_parts();
-    let (call, route) = call_of(backend, client, caller, router, &mut head);
+    let (call, route) = call_of(backend, client, caller, router, api, &mut head);
     Box::pin(async move { answer(&call, route, head, body).await.map(|body| Box::pin(body) as BoxedBody) })
 }
 
@@ -129,17 +169,22 @@ fn call_of(
     client: Rc<Client>,
     caller: &Caller,
     router: Router,
+    api: Option<&'static dyn HttpApi>,
     head: &mut Parts,
-) -> (Call, Option<Route>) {
-    let route = router(Format::Json, head.uri.path(), &mut head.headers);
-    if route.is_none() {
+) -> (Call, Claimed) {
+    let route = match router(Format::Json, head.uri.path(), &mut head.headers) {
+        Some(route) => Claimed::Rpc(route),
+        None => api.filter(|api| api.claims(head)).map_or(Claimed::Rest, Claimed::Http),
+    };
+    if matches!(route, Claimed::Rest) {
         calls::dashboard::apply_cookie_token(&mut head.headers);
     }
     (Call::new(backend, client, caller.of_request(&head.headers), Protocol::Rest), route)
 }
 
 /// Answers any request.
-async fn answer(call: &Call, route: Option<Route>, head: Parts, mut body: Incoming) -> Response<ReplyBody> {
+async fn answer(call: &Call, route: Claimed, head: Parts, mut body: Incoming) -> Response<ReplyBody> {
+    let api = if let Claimed::Http(api) = route { Some(api) } else { None };
     let (origin, answered) = match origin::check(&head, call.client().cors_origins(), call.is_host_trusted()) {
         Err(refusal) => (None, Err(refusal)),
         Ok(origin) => (origin, admit_and_answer(call, route, &head, &mut body).await),
@@ -149,6 +194,12 @@ async fn answer(call: &Call, route: Option<Route>, head: Parts, mut body: Incomi
     if !body.is_end_stream() && !head.headers.contains_key(header::EXPECT) {
         body::discard(&mut body).await;
     }
+    let answered = match (answered, api) {
+        (Err(refusal), Some(api)) => {
+            Ok(refusal.translate(api).map(|text| ReplyBody::Whole(Full::new(call.reply_part(text)))))
+        }
+        (answered, _) => answered,
+    };
     let mut response = response_of(call, &head, answered);
     if let Some(origin) = origin {
         origin.allow(&head, response.headers_mut());
@@ -167,7 +218,7 @@ fn response_of(call: &Call, head: &Parts, answered: Result<Response<ReplyBody>, 
 
 async fn admit_and_answer(
     call: &Call,
-    route: Option<Route>,
+    route: Claimed,
     head: &Parts,
     body: &mut Incoming,
 ) -> Result<Response<ReplyBody>, Refusal> {
@@ -175,8 +226,9 @@ async fn admit_and_answer(
     let logged_in = call.with_basic_login(&head.headers).await?;
     let call = logged_in.as_ref().unwrap_or(call);
     match route {
-        None => routes::answer(call, guard, head, body).await,
-        Some(route) => Ok(Box::pin(rpc::answer(call, guard, route, head, body)).await),
+        Claimed::Http(api) => Box::pin(http_api::answer(call, guard, api, head, body)).await,
+        Claimed::Rest => routes::answer(call, guard, head, body).await,
+        Claimed::Rpc(route) => Ok(Box::pin(rpc::answer(call, guard, route, head, body)).await),
     }
 }
 

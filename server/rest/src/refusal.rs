@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use drey_core::{Error, Version};
 use drey_service::Outgoing;
+use drey_service::internal::HttpApi;
 use drey_service::rpc::{Code, Status};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
@@ -57,6 +58,11 @@ struct ErrorDetails<'a> {
 }
 
 impl Refusal {
+    /// Returns the error as another API has it.
+    pub(crate) fn translate(self, api: &dyn HttpApi) -> Response<Bytes> {
+        api.refuse(self.status, self.message)
+    }
+
     fn new(status: StatusCode, code: &'static str, message: impl Into<String>) -> Refusal {
         Refusal { status, code, message: message.into(), retry: Retry::No, header: None }
     }

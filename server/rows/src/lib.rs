@@ -84,6 +84,9 @@ pub struct Options {
     pub key_column: Option<String>,
     /// The same for the values.
     pub value_column: Option<String>,
+    /// The caller takes the flags of Consul's rows.
+    #[doc(hidden)]
+    pub keeps_flags: bool,
 }
 
 /// Finds the rows of one format.
@@ -93,6 +96,11 @@ trait Parser {
 
     /// Names the form of the file.
     fn form(&self) -> String;
+
+    /// Returns the flags of the last row, if it is one of Consul.
+    fn flags(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The rows of a file.
@@ -121,6 +129,12 @@ impl<'a> Rows<'a> {
     pub fn next_row(&mut self) -> Result<Option<Row>, Error> {
         let Some(row) = self.parser.next(&mut self.text, &mut self.notes)? else { return Ok(None) };
         check(&row).map(|()| Some(row)).map_err(|why| self.text.error(why))
+    }
+
+    /// Returns the flags of the last row, if it is one of Consul. They are 0 without `Options::keeps_flags`.
+    #[doc(hidden)]
+    pub fn flags(&self) -> Option<u64> {
+        self.parser.flags()
     }
 
     /// Says what was recognized. It is certain only after the last row.

@@ -39,6 +39,7 @@ mod connection;
 mod continuous_backup;
 mod element_edit;
 mod findings;
+mod http_api;
 pub mod identities;
 mod imports;
 pub mod json;
@@ -94,10 +95,16 @@ pub mod internal {
     pub use crate::collections::message_of_entry;
     pub use crate::element_edit::{ElementEdit, edit_element};
     pub use crate::findings::{Examiner, FINDING_KINDS, findings_of_cluster};
+    pub use crate::http_api::{Answer, HttpApi};
     pub use crate::keys::{counts, kv, largest, scan, search, watch};
     pub use crate::live::records;
     pub use crate::metrics::rpc_counts::RpcCount;
     pub use crate::status::probes;
+
+    /// The calls behind Consul's API.
+    pub mod consul {
+        pub use crate::keyspace::consul::*;
+    }
 
     /// The importing state of buckets.
     pub mod imports {

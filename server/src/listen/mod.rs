@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use drey_consul::internal::ConsulApi;
 use drey_io::internal::deferred_admission;
 use drey_io::{Admission, ShardHandle, Stream, TooManyConnections, metrics, runtime};
 use drey_service::internal::connect_deferred;
@@ -136,7 +137,15 @@ async fn serve_protocols<B, S>(
                 let client = Rc::clone(&client);
                 match protocol {
                     Protocol::Http1 => {
-                        drey_rest::serve(backend, client, caller, Box::new(stream), drey_etcd::route).await
+                        drey_rest::serve_with(
+                            backend,
+                            client,
+                            caller,
+                            Box::new(stream),
+                            drey_etcd::route,
+                            Some(&ConsulApi),
+                        )
+                        .await
                     }
                     _ => {
                         drey_grpc::serve(
@@ -144,7 +153,16 @@ async fn serve_protocols<B, S>(
                             client,
                             caller,
                             Box::new(stream),
-                            drey_rest::answer_request,
+                            |backend, client, caller, router, request| {
+                                drey_rest::answer_request_with(
+                                    backend,
+                                    client,
+                                    caller,
+                                    router,
+                                    Some(&ConsulApi),
+                                    request,
+                                )
+                            },
                             drey_etcd::route,
                         )
                         .await

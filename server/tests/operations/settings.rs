@@ -33,9 +33,9 @@ fn outcome(options: &[String]) -> String {
     let metrics_port = settings.metrics_port;
     let priority = settings.leader_priority;
     let failover = settings.failover;
-    let etcd = settings.etcd_limits;
+    let apis = (settings.etcd_limits, settings.consul_datacenter);
     format!(
-        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {failover:?} {etcd:?} {:?} {} {:?}",
+        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {failover:?} {apis:?} {:?} {} {:?}",
         settings.access,
         settings.requires_tls13,
         StartArgs { config: None, origins: Origins::default(), ..*args }

@@ -21,6 +21,8 @@ pub(crate) struct Mix {
     pub protected_fields: bool,
     pub imports: bool,
     pub cache: bool,
+    /// Whether sessions compete for the locks of Consul's API.
+    pub lock_sessions: bool,
 }
 
 /// The knobs of this thread. Dropping this restores the values of production.
@@ -44,6 +46,7 @@ impl Plan {
             protected_fields: draw(300, Feature::Owners) && self.older == 0,
             imports: draw(300, Feature::Owners) && self.older == 0,
             cache: draw(300, Feature::Hoards) && self.older == 0,
+            lock_sessions: draw(250, Feature::Locks) && self.older == 0,
         }
     }
 

@@ -231,6 +231,9 @@ pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
     if mix.cache {
         workloads.push((collections::cache::CLIENTS, Box::new(collections::cache::Cache::new(plan))));
     }
+    if mix.lock_sessions {
+        workloads.push((leases::lock_sessions::CLIENTS, Box::new(leases::lock_sessions::LockSessions::new(plan))));
+    }
     if counts.invalid_requests > 0 {
         workloads.push((counts.invalid_requests, Box::new(invalid_requests::InvalidRequests::new(plan))));
     }

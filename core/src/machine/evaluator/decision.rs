@@ -102,7 +102,7 @@ impl Grounds<'_> {
                         return Err(Refusal::LeaseNotFound.error().into());
                     }
                 }
-                TransactionOp::Op(_) | TransactionOp::Remove { .. } => {}
+                TransactionOp::Op(_) | TransactionOp::Remove { .. } | TransactionOp::Guarded(_) => {}
             }
         }
         Ok(path)

@@ -5,10 +5,11 @@
 //!
 //! - `conditional` shows each such command as comparisons and operations.
 //! - `decision` compares, and chooses the operations. A transaction that only reads uses it, too.
-//! - This file applies them, with `transaction_ops`, `writes::batch_op` and `collections::edits`.
+//! - This file applies them, with `transaction_ops`, `guarded_ops`, `writes::batch_op` and `collections::edits`.
 
 mod conditional;
 mod decision;
+mod guarded_ops;
 mod transaction_ops;
 
 pub(super) use conditional::{Conditional, Op};
@@ -46,6 +47,9 @@ struct Running<'a> {
     removal_read_bytes: usize,
     removed_keys: usize,
     removed_bytes: usize,
+    /// What guarded operations have read, and whether one has failed.
+    guarded_bytes: usize,
+    has_failed: bool,
 }
 
 impl Evaluated {
@@ -91,6 +95,8 @@ impl Applier<'_> {
             removal_read_bytes: 0,
             removed_keys: 0,
             removed_bytes: 0,
+            guarded_bytes: 0,
+            has_failed: false,
         };
         let branch = self.apply_path(&mut running, path);
         self.read_ahead = None;
@@ -98,6 +104,13 @@ impl Applier<'_> {
         if running.batch.reply_bytes > reply_bytes_max {
             self.roll_back();
             return Ok(None);
+        }
+        if running.has_failed {
+            self.roll_back();
+            return Ok(Some(Evaluated {
+                branch: Branch { succeeded: false, ..branch },
+                version: self.version_of(target),
+            }));
         }
         // The write cannot be refused from here on, so the pages of collections need no undo.
         self.commit();
@@ -195,6 +208,7 @@ impl Applier<'_> {
                 TransactionResult::Set(self.set_leased(running, key, (value.clone(), *lease), *with_previous)?)
             }
             TransactionOp::Remove { range, with_previous } => self.remove(running, range, *with_previous)?,
+            TransactionOp::Guarded(op) => self.apply_guarded(running, op)?,
         })
     }
 

@@ -46,7 +46,7 @@ impl RemovalLimits {
 }
 
 impl Running<'_> {
-    fn add_result(&mut self, entries: &[KeyValue]) -> Result<(), Error> {
+    pub(super) fn add_result(&mut self, entries: &[KeyValue]) -> Result<(), Error> {
         let bytes = RESULT_BYTES + entries.iter().map(KeyValue::size).sum::<usize>();
         self.batch.add_reply_bytes(bytes).map_err(|_| Refusal::TooManyKeys.error())
     }

@@ -15,9 +15,11 @@ use crate::machine::record::{Lineage, StoredRecord};
 use crate::machine::{Catalog, ScanEnd};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::Moment;
+use crate::operation::keyspace::locks::{Attributes, LockSession};
 use crate::operation::typed::Entry;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
+use crate::wire::format::{FORMAT_WITH_FORKS, FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES};
 
 /// A step that rebuilds a history.
 #[derive(Clone, Debug)]
@@ -29,7 +31,9 @@ pub(in crate::machine) enum Step {
         value: Bytes,
         expiry_ms: Option<u64>,
         version: Version,
-        lineage: Lineage,
+        created: Version,
+        puts: u64,
+        lease: u64,
     },
     /// Only a put has a value and an expiry time.
     Change {
@@ -52,6 +56,10 @@ pub(in crate::machine) enum Step {
     /// By how much the wall times of this part are ahead of the group's clock. No export has it: the
     /// leader adds it, from format 17 on.
     WallsAhead(i64),
+    /// The attributes of the key or the put that follows in the same part.
+    AttributesOfNext(Attributes),
+    /// A session. It follows its lease.
+    Session(LockSession),
 }
 
 /// Returns the steps of a part, behind a [`Step::WallsAhead`].
@@ -64,13 +72,22 @@ pub(crate) fn steps_with_walls_ahead(steps: &Bytes, ahead_ms: i64) -> Bytes {
 }
 
 impl Step {
-    /// Returns whether members before format 14 would apply it differently.
-    pub(crate) fn needs_keyspaces(&self) -> bool {
+    /// Returns the first format whose members apply it as this program does.
+    pub(crate) fn format(&self) -> u16 {
         match self {
-            Step::Lease { .. } | Step::LeaseOfNext(_) | Step::Key { lineage: Lineage { lease: 1.., .. }, .. } => true,
-            Step::Key { value, .. } | Step::Change { value, .. } => value.len() > FORMER_VALUE_BYTES_MAX,
-            Step::Begin(_) | Step::End(_) | Step::WallsAhead(_) => false,
+            Step::AttributesOfNext(_) | Step::Session(_) => FORMAT_WITH_FORKS,
+            Step::Lease { .. } | Step::LeaseOfNext(_) | Step::Key { lease: 1.., .. } => FORMAT_WITH_KEYSPACES,
+            Step::Key { value, .. } | Step::Change { value, .. } if value.len() > FORMER_VALUE_BYTES_MAX => {
+                FORMAT_WITH_KEYSPACES
+            }
+            Step::Key { .. } | Step::Change { .. } | Step::Begin(_) | Step::End(_) | Step::WallsAhead(_) => {
+                FORMAT_WITH_HISTORY
+            }
         }
+    }
+
+    fn of_attributes(attributes: Attributes) -> Option<Step> {
+        (attributes != Attributes::NONE).then_some(Step::AttributesOfNext(attributes))
     }
 }
 
@@ -89,16 +106,17 @@ pub(in crate::machine) struct Beginning {
 codec! {
     enum Step {
         0: Begin(beginning),
-        1: Key { key, value, expiry_ms, version, lineage },
+        1: Key { key, value, expiry_ms, version, created, puts, lease },
         2: Change { key, value, expiry_ms, version, time_ms, kind },
         3: End(version),
         4: Lease { id, ttl_ms },
         5: LeaseOfNext(id),
         6: WallsAhead(ahead_ms),
+        7: AttributesOfNext(attributes),
+        8: Session(session),
     }
 }
 codec! { struct Beginning { origin, keep_ms, first, first_ms, first_change, named_since, gaps } }
-codec! { struct Lineage { created, puts, lease } }
 
 /// An export in progress. All its pages must come from the same view, or compactions would overtake it.
 #[derive(Clone, Debug)]
@@ -112,6 +130,7 @@ pub(crate) struct Export {
 enum Phase {
     Begin,
     Leases(u64),
+    Sessions(u64),
     FirstState(KeyRange),
     Changes(Position),
     CurrentState(PastScan),
@@ -142,7 +161,12 @@ impl Export {
             Phase::Leases(from) => {
                 let (leases, next) = past.leases(*from)?;
                 let steps = leases.iter().map(|lease| Step::Lease { id: lease.id, ttl_ms: lease.ttl_ms });
-                (steps.collect(), next.map_or(Phase::FirstState(KeyRange::default()), Phase::Leases))
+                (steps.collect(), next.map_or(Phase::Sessions(0), Phase::Leases))
+            }
+            Phase::Sessions(from) => {
+                let (sessions, next) = past.sessions(*from)?;
+                let steps = sessions.into_iter().map(Step::Session);
+                (steps.collect(), next.map_or(Phase::FirstState(KeyRange::default()), Phase::Sessions))
             }
             Phase::FirstState(range) => past.first_state(range)?,
             Phase::Changes(from) => past.changes_from(*from)?,
@@ -171,10 +195,12 @@ impl Past<'_> {
         let span = self.state(first_change.previous()).span(range, Order::default(), SCAN_PAGE_ENTRIES_MAX)?;
         let step = |(key, StoredRecord { header, value })| {
             let expiry_ms = header.expiry_ms.map(|expiry_ms| self.wall_ms(expiry_ms));
-            Step::Key { key, value, expiry_ms, version: header.version, lineage: header.lineage }
+            let Lineage { created, puts, lease, attributes } = header.lineage;
+            let key = Step::Key { key, value, expiry_ms, version: header.version, created, puts, lease };
+            Step::of_attributes(attributes).into_iter().chain([key])
         };
         let next = span.rest.map_or(Phase::Changes(Position::first_of(first_change)), Phase::FirstState);
-        Ok((span.records.into_iter().map(step).collect(), next))
+        Ok((span.records.into_iter().flat_map(step).collect(), next))
     }
 
     fn changes_from(&self, mut next: Position) -> Result<(Vec<Step>, Phase), StoreError> {
@@ -184,6 +210,7 @@ impl Past<'_> {
             let expiry_ms = written.as_ref().and_then(|record| record.header.expiry_ms).map(|ms| self.wall_ms(ms));
             let lease = written.as_ref().map(|record| record.header.lineage.lease).filter(|lease| *lease != 0);
             steps.extend(lease.map(Step::LeaseOfNext));
+            steps.extend(written.as_ref().and_then(|record| Step::of_attributes(record.header.lineage.attributes)));
             let value = written.map(|record| record.value).unwrap_or_default();
             bytes += listed.key.len() + value.len();
             // A restore copies the replaced values again.

@@ -24,6 +24,7 @@ mod export;
 mod reads;
 mod recorder;
 mod records;
+mod removals;
 mod scan;
 mod schedule;
 mod state;

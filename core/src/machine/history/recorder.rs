@@ -160,7 +160,7 @@ impl Applier<'_> {
         let old = stored.clone().map(|bytes| StoredRecord::decode(store_key, bytes)).transpose()?;
         let old = old.filter(|old| old.header.lives_at(target.hidden_ms));
         let kind = match new {
-            NewValue::Put(_) | NewValue::Leased(..) => Kind::Put,
+            NewValue::Put(_) | NewValue::Leased(..) | NewValue::Whole(..) => Kind::Put,
             NewValue::Delete => Kind::Delete,
             NewValue::Expire => Kind::Expire,
         };
@@ -169,16 +169,22 @@ impl Applier<'_> {
         let is_by_version =
             kind == Kind::Put && self.has_bounds() && old.as_ref().is_some_and(|old| is_filed_by_version(old, version));
         let change = Listed { mark, kind, key: store_key.slice(target.data.len()..), replaced_bytes, is_by_version };
-        let old_lineage = old.as_ref().map(|old| old.header.lineage);
-        let (next, old_lease) = old_lineage.map_or((Lineage::first(version), 0), |old| (old.next(), old.lease));
+        let before = old.as_ref().map_or(Lineage { puts: 0, ..Lineage::first(version) }, |old| old.header.lineage);
         let lineage = match new {
-            NewValue::Leased(_, lease) => Lineage { lease, ..next },
+            NewValue::Whole(_, lease, &attributes) => Lineage { attributes, ..before.next(lease) },
+            // A lock is advisory: a put of another protocol does not take it from its holder.
+            NewValue::Put(record) | NewValue::Leased(record, 0)
+                if before.attributes.lock.is_some() && record.expiry_ms.is_none() =>
+            {
+                before.next(before.lease)
+            }
+            NewValue::Leased(_, lease) => before.next(lease),
             // A restore writes each key once more, which must not make it permanent.
-            NewValue::Put(_) if old_lease != 0 && is_unfinished(target.name) => Lineage { lease: old_lease, ..next },
-            NewValue::Put(_) => next,
+            NewValue::Put(_) if before.lease != 0 && is_unfinished(target.name) => before.next(before.lease),
+            NewValue::Put(_) => before.next(0),
             NewValue::Delete | NewValue::Expire => Lineage::default(),
         };
-        self.move_between_leases(target.name, &change.key, old_lease, lineage.lease);
+        self.move_between_leases(target.name, &change.key, before.lease, lineage.lease);
         if old.is_some() {
             self.put_record(HistoryKeys::new(self.machine.generation(), id).replaced(&change), stored);
         }

@@ -84,7 +84,7 @@ impl PastScan {
         self.wanted -= records.len() as u64;
         let (times, mut entries) = (LeaseTimes::of(past.history, past.generation), Vec::with_capacity(records.len()));
         for (key, record) in records {
-            let (lease, mut entry) = (record.header.lineage.lease, record.entry(key, past.clock_ms));
+            let (lease, mut entry) = (record.header.lineage.deleting_lease(), record.entry(key, past.clock_ms));
             if lease != 0 && self.shows_leases {
                 entry.ttl_ms = Some(times.ttl_ms(reader, lease, past.clock_ms)?);
             }

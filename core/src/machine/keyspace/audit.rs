@@ -28,8 +28,14 @@ impl Past<'_> {
             audit.ensure(is_awaited, || format!("{keyspace:?} does not await the end of lease {id} at {expiry_ms}"));
             audit.require(&keys.lease(id), "a lease");
             audit.require(&keys.expiry(expiry_ms, id), "a lease");
+            if self.session(id)?.is_some() {
+                audit.require(&keys.session(id), "a session");
+            }
             for key in self.members(id, &[], usize::MAX)? {
-                if was_emptied && headers.get(&key).is_none_or(|header| header.lineage.lease != id) {
+                if self.lock_delay(&key)?.is_some_and(|delay| delay.lease == id) {
+                    audit.require(&keys.lock_delay(&key), "a lock delay");
+                    audit.require(&keys.member(id, &key), "a lock delay");
+                } else if was_emptied && headers.get(&key).is_none_or(|header| header.lineage.lease != id) {
                     audit.require(&keys.member(id, &key), "a former key of a lease");
                 }
             }

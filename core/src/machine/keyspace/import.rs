@@ -106,12 +106,12 @@ impl Applier<'_> {
     fn import_key(
         &mut self,
         name: &BucketName,
-        KeyValue { entry, created, puts, lease }: KeyValue,
+        KeyValue { entry, created, puts, lease, .. }: KeyValue,
     ) -> Result<(), Error> {
         let header = ValueHeader {
             version: entry.version,
             expiry_ms: None,
-            lineage: Lineage { created, puts, lease },
+            lineage: Lineage { created, puts, lease, ..Lineage::default() },
             is_head: false,
         };
         self.put_record(self.target(name)?.data.key(&entry.key), Some(header.encode(&entry.value)));

@@ -1,9 +1,11 @@
 //! The records of a keyspace's leases (`l`), and how they are read.
 //!
 //! ```text
+//! 'd' | key              lease u64 | until ms u64: a lock delay
 //! 'e' | expiry ms | id   nothing: the leases in the order in which they end
 //! 'i' | id               ttl ms u64 | expiry ms u64; ttl 0: it has ended, but still has keys
 //! 'k' | id | key         nothing: the keys of a lease
+//! 's' | id               the session that a lease is
 //! ```
 //! A bucket that is emptied at once keeps its `k` records. So only a key's own record proves that
 //! it has a lease.
@@ -21,11 +23,14 @@ use crate::machine::keys::{DataPrefix, Generation, StoreRange, put_number, take_
 use crate::machine::record::damaged;
 use crate::name::after_prefix;
 use crate::operation::keyspace::Lease;
+use crate::operation::keyspace::locks::LockSession;
 use crate::store::{Read, StoreError};
 
 const BY_EXPIRY: u8 = b'e';
 const BY_ID: u8 = b'i';
 const KEYS: u8 = b'k';
+const LOCK_DELAYS: u8 = b'd';
+const SESSIONS: u8 = b's';
 
 const BAD_KEY: DecodeError = DecodeError("a bad key of a lease's record");
 
@@ -36,6 +41,19 @@ pub(super) struct LeaseRecord {
 }
 
 codec! { struct LeaseRecord { ttl_ms, expiry_ms } }
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LockDelay {
+    /// The lease whose end removes this record.
+    pub lease: u64,
+    pub until_ms: u64,
+}
+
+codec! { struct LockDelay { lease, until_ms } }
+
+pub(super) fn read_record<T: Codec>(reader: &dyn Read, key: &[u8]) -> Result<Option<T>, StoreError> {
+    reader.get(key)?.map(|bytes| T::from_bytes(bytes).map_err(|why| damaged(key, why))).transpose()
+}
 
 /// The keys of the records of one keyspace's leases.
 #[derive(Clone, Copy, Debug)]
@@ -58,8 +76,19 @@ impl LeaseKeys {
     }
 
     fn read(&self, reader: &dyn Read, id: u64) -> Result<Option<LeaseRecord>, StoreError> {
-        let key = self.lease(id);
-        reader.get(&key)?.map(|bytes| LeaseRecord::from_bytes(bytes).map_err(|why| damaged(&key, why))).transpose()
+        read_record(reader, &self.lease(id))
+    }
+
+    pub(super) fn session(&self, id: u64) -> Bytes {
+        self.key(SESSIONS, &[id]).into()
+    }
+
+    pub(super) fn sessions_from(&self, id: u64) -> StoreRange {
+        self.from(SESSIONS, id)
+    }
+
+    pub(super) fn lock_delay(&self, key: &[u8]) -> Bytes {
+        [&self.key(LOCK_DELAYS, &[]), key].concat().into()
     }
 
     pub(super) fn expiry(&self, expiry_ms: u64, id: u64) -> Bytes {
@@ -105,8 +134,14 @@ impl LeaseTimes {
 /// Checks a record of a snapshot. `key` is the part behind the history's id.
 pub(crate) fn check_lease_record(key: &[u8], value: Bytes) -> Result<(), DecodeError> {
     let (kind, rest) = key.split_first().ok_or(BAD_KEY)?;
+    if *kind == LOCK_DELAYS {
+        return LockDelay::from_bytes(value).map(drop);
+    }
     match (*kind, take_number(rest).ok_or(BAD_KEY)?) {
         (BY_ID, (_, [])) => LeaseRecord::from_bytes(value).map(drop),
+        (SESSIONS, (id, [])) if LockSession::from_bytes(value.clone()).is_ok_and(|it| it.is_valid() && it.id == id) => {
+            Ok(())
+        }
         (BY_EXPIRY, (_, id)) if matches!(take_number(id), Some((_, []))) => Ok(()),
         (KEYS, (_, key)) if (1..=KEY_BYTES_MAX).contains(&key.len()) => Ok(()),
         _ => Err(BAD_KEY),

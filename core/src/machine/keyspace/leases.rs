@@ -15,7 +15,7 @@ use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{LEASE_GRACE_MS, LEASES_MAX, REMOVED_BYTES_MAX, REMOVED_KEYS_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue};
-use crate::machine::history::History;
+use crate::machine::history::{History, Past};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::keyspace::{Lease, Refusal};
@@ -29,8 +29,22 @@ impl History {
     }
 }
 
+impl Past<'_> {
+    pub(super) fn unused_lease_id(&self) -> Result<u64, StoreError> {
+        let granted = self.history.keyspace.0.unwrap_or_default().granted;
+        // The holder of an ended lease must not renew another, also after a restore.
+        let mut seed = self.history.origin ^ self.clock_ms;
+        let mut id = 0;
+        while id == 0 || self.lease_record(id)?.is_some() {
+            id = xxh3_64_with_seed(&granted.to_le_bytes(), seed) >> 1;
+            seed = seed.wrapping_add(1);
+        }
+        Ok(id)
+    }
+}
+
 impl Applier<'_> {
-    pub(super) fn grant(&mut self, name: &BucketName, mut id: u64, ttl_ms: u64) -> Result<Lease, Failure> {
+    pub(super) fn grant(&mut self, name: &BucketName, id: u64, ttl_ms: u64) -> Result<Lease, Failure> {
         let past = self.past(name)?;
         let keyspace = past.history.keyspace.0.unwrap_or_default();
         if past.lease_record(id)?.is_some() {
@@ -39,11 +53,7 @@ impl Applier<'_> {
         if keyspace.leases >= LEASES_MAX {
             return Err(Error::QuotaExceeded(format!("the keyspace has {LEASES_MAX} leases, the maximum")).into());
         }
-        // The holder of an ended lease must not renew another, also after a restore.
-        let mut seed = past.history.origin ^ past.clock_ms;
-        while id == 0 || past.lease_record(id)?.is_some() {
-            (id, seed) = (xxh3_64_with_seed(&keyspace.granted.to_le_bytes(), seed) >> 1, seed.wrapping_add(1));
-        }
+        let id = if id == 0 { past.unused_lease_id()? } else { id };
         let lease = Lease { id, ttl_ms, left_ms: ttl_ms };
         self.set_lease(name, lease).map(|()| lease)
     }
@@ -101,23 +111,43 @@ impl Applier<'_> {
         Ok(())
     }
 
-    /// Ends a lease, and removes as many of its keys as one version may. Returns whether that was all.
+    /// Ends a lease, and removes or releases as many of its keys as one version may. Returns whether that was all.
     pub(super) fn end_lease(&mut self, name: &BucketName, id: u64, how: NewValue) -> Result<bool, Failure> {
         let (target, past) = (self.target(name)?, self.past(name)?);
         let record = past.lease_record(id)?.ok_or_else(|| Refusal::LeaseNotFound.error())?;
         let (keys, version) = (past.lease_keys(), past.history.version().next());
         let bytes_max = self.recorder.bytes + REMOVED_BYTES_MAX as u64;
         let keys_max = Knob::RemovedKeys.or(REMOVED_KEYS_MAX);
-        for (place, key) in past.members(id, &[], keys_max + 1)?.into_iter().enumerate() {
+        let members = past.members(id, &[], keys_max + 1)?;
+        let session = past.session(id)?;
+        let delay = match &session {
+            Some(session) if !members.is_empty() => self.begin_lock_delay(name, session)?,
+            _ => None,
+        };
+        for (place, key) in members.into_iter().enumerate() {
             if place == keys_max || self.recorder.bytes > bytes_max {
                 return self.set_lease(name, Lease { id, ..Lease::default() }).map(|()| false);
             }
-            let header = self.current(&target).get(&key)?.map(|record| record.header);
-            match header.filter(|header| header.lineage.lease == id && !(place == 1 && is_on(Mutation::LeaseLeavesKey)))
-            {
-                Some(header) => self.change(&target, target.data.key(&key), header.expiry_ms, how, version)?,
-                None => self.put_record(keys.member(id, &key), None),
+            if record.ttl_ms == 0 && self.past(name)?.lock_delay(&key)?.is_some_and(|delay| delay.lease == id) {
+                self.put_record(keys.lock_delay(&key), None);
+                self.put_record(keys.member(id, &key), None);
+                self.recorder.count += 1;
+                continue;
             }
+            let is_left = place == 1 && is_on(Mutation::LeaseLeavesKey);
+            let Some(stored) = self.current(&target).get(&key)?.filter(|it| it.header.lineage.lease == id && !is_left)
+            else {
+                self.put_record(keys.member(id, &key), None);
+                continue;
+            };
+            match stored.header.lineage.deleting_lease() {
+                0 => self.release_lock(&target, &key, stored, version)?,
+                _ => self.change(&target, target.data.key(&key), stored.header.expiry_ms, how, version)?,
+            }
+            delay.map_or(Ok(()), |delay| self.delay_lock(name, &key, delay))?;
+        }
+        if session.is_some() {
+            self.put_record(keys.session(id), None);
         }
         self.put_record(keys.lease(id), None);
         self.put_record(keys.expiry(record.expiry_ms, id), None);

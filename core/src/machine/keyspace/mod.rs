@@ -2,6 +2,7 @@
 //!
 //! - `writes` and `reads` are the tables of operations.
 //! - `leases` grants, renews and ends leases, whose records `lease_records` describes.
+//! - `lock_sessions` makes sessions of them, for Consul's API.
 //! - `query` reads ranges, and `counts` counts their keys.
 //! - `import` copies another store.
 //! - `former_names` keeps versions from repeating under one name.
@@ -13,6 +14,7 @@ mod former_names;
 mod import;
 mod lease_records;
 mod leases;
+mod lock_sessions;
 mod query;
 mod reads;
 mod writes;

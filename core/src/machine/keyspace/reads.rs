@@ -74,6 +74,17 @@ impl Past<'_> {
                 leases.retain(|lease| lease.exists());
                 Outcome::Leases { leases, next }
             }
+            KeyspaceRead::Session { id } => {
+                let sessions = Vec::from_iter(self.live_session(*id)?);
+                Outcome::Sessions { sessions, next: None, index: self.history.session_index() }
+            }
+            KeyspaceRead::Sessions { from } => {
+                let (sessions, next) = self.sessions(*from)?;
+                Outcome::Sessions { sessions, next, index: self.history.session_index() }
+            }
+            KeyspaceRead::LastRemoval { ranges, until } => {
+                Outcome::LastRemoval { version: self.last_removal(ranges, *until)?, first: self.history.first }
+            }
             KeyspaceRead::StoredEvents(read) => Outcome::Events(self.stored_events(name, read)?),
             KeyspaceRead::Events(_) | KeyspaceRead::Wake(_) => unreachable!("the worker has the waiting reads"),
         })

@@ -19,7 +19,12 @@ impl KeyspaceWrite {
         match self {
             KeyspaceWrite::Import { step, .. } => step.validate(),
             KeyspaceWrite::Transaction { transaction, .. } => transaction::validate(transaction, true),
-            KeyspaceWrite::Grant { ttl_ms, .. } if !(1..=LEASE_MS_MAX).contains(ttl_ms) => {
+            KeyspaceWrite::GrantSession { session, .. } if !session.is_valid() => {
+                Err(Error::invalid("the session's description or its lock delay is too large"))
+            }
+            KeyspaceWrite::Grant { ttl_ms, .. } | KeyspaceWrite::GrantSession { ttl_ms, .. }
+                if !(1..=LEASE_MS_MAX).contains(ttl_ms) =>
+            {
                 Err(Error::invalid(format!("a lease cannot last {ttl_ms} ms: the limits are 1 and {LEASE_MS_MAX}")))
             }
             KeyspaceWrite::Renew { ids } if ids.len() > BATCH_OPS_MAX => {
@@ -54,6 +59,9 @@ impl Applier<'_> {
                 evaluated.map_or(Outcome::Unfinished, |evaluated| Outcome::Branch(evaluated.branch))
             }
             KeyspaceWrite::Grant { id, ttl_ms } => leases(vec![self.grant(name, id, ttl_ms)?]),
+            KeyspaceWrite::GrantSession { ref session, ttl_ms } => {
+                leases(vec![self.grant_session(name, session, ttl_ms)?])
+            }
             KeyspaceWrite::RevokeWithin { id, ref keys } if !self.is_lease_within(name, id, keys)? => {
                 return Err(
                     Error::PermissionDenied("the lease has keys that the caller may not write".to_owned()).into()

@@ -15,8 +15,8 @@ use crate::collection::{Edits, Kind, Part};
 use crate::limits::REPLY_BYTES_MAX;
 use crate::machine::MemoryBounds;
 use crate::machine::history::{self, Beginning};
-use crate::machine::record::Lineage;
 use crate::name::KeyRange;
+use crate::operation::keyspace::locks::{Action, Behavior, Guard, GuardedOp, LockSession, Locking};
 use crate::operation::keyspace::{ImportStep, ImportedChange, Query, Refusal};
 use crate::operation::{Entry, KeyValue, Moment, RangeRead, Transaction, TransactionOp, WriteId};
 use crate::small_limits;
@@ -143,11 +143,17 @@ fn filled() -> Replica {
             with_previous: false,
         };
         let entry = Entry { key: key.as_bytes().clone(), value: value.clone(), version: IMPORTED, ttl_ms: None };
-        let imported = vec![KeyValue { entry, created: IMPORTED, puts: 1, lease: 0 }];
+        let imported = vec![KeyValue::new(entry, IMPORTED, 1, 0)];
         let version = Version(1);
-        let lineage = Lineage::first(version);
-        let restored =
-            history::Step::Key { key: key.as_bytes().clone(), value: value.clone(), expiry_ms: None, version, lineage };
+        let restored = history::Step::Key {
+            key: key.as_bytes().clone(),
+            value: value.clone(),
+            expiry_ms: None,
+            version,
+            created: version,
+            puts: 1,
+            lease: 0,
+        };
         commands.extend([
             batch("default", [put.clone()]),
             batch("bounded", [put]),
@@ -235,10 +241,26 @@ fn worst_entries() -> Vec<Vec<Command>> {
     let rename = Write::RenameBucket { to: name("renamed"), created_version: Version(2), replace: false };
     let remove = || in_keyspace([TransactionOp::Remove { range: everything(), with_previous: false }]);
     let last = Version(KEYS as u64 + 2);
+    let guarded = |action: Action| {
+        in_keyspace(
+            keys().map(|key| TransactionOp::Guarded(GuardedOp { key, guard: Guard::Always, action: action.clone() })),
+        )
+    };
+    let put = |locking| guarded(Action::Put { value: Bytes::new(), flags: 1, locking });
+    let id = LEASE + 1;
+    let session =
+        LockSession { id, index: 0, behavior: Behavior::Release, lock_delay_ms: 1, description: Bytes::new() };
     entries.extend([
         with_id(|sequence| WriteId::in_session(1, sequence, 1)),
         with_id(|number| WriteId::in_session(number, 1, 1).keyed()),
         vec![in_keyspace([TransactionOp::Transaction(transaction(keys().map(set)))])],
+        vec![guarded(Action::SetFlags(1))],
+        vec![
+            of_keyspace("keyspace", KeyspaceWrite::GrantSession { session, ttl_ms: TTL_MS }),
+            put(Locking::Release),
+            put(Locking::Acquire(id)),
+            of_keyspace("keyspace", KeyspaceWrite::Revoke { id }),
+        ],
         vec![in_keyspace([TransactionOp::Scan(RangeRead::new(few()))])],
         vec![in_keyspace([TransactionOp::Query(Query::new(few()))])],
         vec![remove(), of_keyspace("keyspace", KeyspaceWrite::Compact { to: last })],
@@ -346,6 +368,7 @@ fn the_worst_entries_have_every_kind_of_write() {
             Import { .. },
             Transaction { .. },
             Grant { .. },
+            GrantSession { .. },
             Revoke { .. },
             RevokeWithin { .. },
             Renew { .. },
@@ -353,7 +376,7 @@ fn the_worst_entries_have_every_kind_of_write() {
     }
     {
         use TransactionOp::*;
-        assert_all_kinds!(ops, Op(_), Scan(_), Transaction(_), Query(_), Set { .. }, Remove { .. });
+        assert_all_kinds!(ops, Op(_), Scan(_), Transaction(_), Query(_), Guarded(_), Set { .. }, Remove { .. });
     }
     use BatchOp::*;
     let batch_ops = worst_ops().concat();

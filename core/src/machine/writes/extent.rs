@@ -6,6 +6,7 @@ use super::batch_op;
 use crate::codec::Tagged;
 use crate::collection::write::Step;
 use crate::limits::ENTRY_BYTES_MAX;
+use crate::operation::keyspace::locks::{Action, GuardedOp};
 use crate::operation::keyspace::{ImportStep, KeyspaceWrite};
 use crate::operation::replication::ReplicationStep;
 use crate::operation::typed::Write;
@@ -115,7 +116,8 @@ impl Extent {
                 TransactionOp::Transaction(nested) => self.add_transaction(nested),
                 TransactionOp::Set { value, .. } => value.iter().for_each(|value| _ = self.see(value)),
                 TransactionOp::Remove { range, .. } => self.removes_range |= range.only_key().is_none(),
-                TransactionOp::Scan(_) | TransactionOp::Query(_) => {}
+                TransactionOp::Guarded(GuardedOp { action: Action::Put { value, .. }, .. }) => _ = self.see(value),
+                TransactionOp::Scan(_) | TransactionOp::Query(_) | TransactionOp::Guarded(_) => {}
             }
         }
     }

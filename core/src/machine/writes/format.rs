@@ -35,11 +35,15 @@ impl Command {
 }
 
 impl Write {
-    fn has_carried_ttl(&self) -> bool {
+    /// Returns whether it has a carried time to live or a guarded operation.
+    fn has_op_of_format_18(&self) -> bool {
         match self {
             Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
                 let mut is_found = false;
-                transaction.visit_ops(&mut |op| is_found |= matches!(op, TransactionOp::Op(op) if carries_ttl(op)));
+                transaction.visit_ops(&mut |op| match op {
+                    TransactionOp::Op(op) => is_found |= carries_ttl(op),
+                    op => is_found |= matches!(op, TransactionOp::Guarded(_)),
+                });
                 is_found
             }
             Write::Edits(edits) => edits.steps.iter().any(|step| matches!(step, EditStep::Op(op) if carries_ttl(op))),
@@ -60,12 +64,12 @@ impl Write {
     /// default arm.
     fn format_of_kind(&self) -> u16 {
         match self {
-            _ if self.has_carried_ttl() => FORMAT_WITH_FORKS,
+            _ if self.has_op_of_format_18() => FORMAT_WITH_FORKS,
             Write::System(write) => write.format_needed(),
             Write::ChangeAccess(_)
             | Write::SetLimits(_)
             | Write::Evict { .. }
-            | Write::Keyspace(KeyspaceWrite::RevokeWithin { .. })
+            | Write::Keyspace(KeyspaceWrite::RevokeWithin { .. } | KeyspaceWrite::GrantSession { .. })
             | Write::ChangeBackup(_)
             | Write::Replicate { .. }
             | Write::LoggedRound(_) => FORMAT_WITH_FORKS,
@@ -80,11 +84,10 @@ impl Write {
                 | KeyspaceWrite::Revoke { .. }
                 | KeyspaceWrite::Renew { .. },
             ) => FORMAT_WITH_KEYSPACES,
-            Write::Replay { steps, .. } if replays_keyspace(steps) => FORMAT_WITH_KEYSPACES,
+            Write::Replay { steps, .. } => format_of_steps(steps),
             Write::CreateWithHistory { .. }
             | Write::SetHistory { .. }
             | Write::Compact { .. }
-            | Write::Replay { .. }
             | Write::Transaction(_) => FORMAT_WITH_HISTORY,
             Write::RenameBucket { .. } | Write::SkipVersions { .. } => FORMAT_WITH_RENAMES,
             Write::DeleteRange { .. } | Write::Expire { condition: Some(_), .. } => FORMAT_WITH_RANGES,
@@ -115,6 +118,6 @@ impl SystemWrite {
     }
 }
 
-fn replays_keyspace(steps: &Bytes) -> bool {
-    Vec::<Step>::from_bytes(steps.clone()).is_ok_and(|steps| steps.iter().any(Step::needs_keyspaces))
+fn format_of_steps(steps: &Bytes) -> u16 {
+    Vec::<Step>::from_bytes(steps.clone()).iter().flatten().map(Step::format).max().unwrap_or(FORMAT_WITH_HISTORY)
 }

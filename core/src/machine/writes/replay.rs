@@ -10,10 +10,11 @@ use crate::error::Error;
 use crate::limits::{EMPTYINGS_KEPT_MAX, LEASE_MS_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue, Outcome};
 use crate::machine::history::{Beginning, History, Kind, Mark, Position, Step};
-use crate::machine::record::{Bucket, ValueHeader, ValueRecord};
+use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord};
 use crate::machine::writes::history::check_keep;
 use crate::name::{BucketName, Key};
 use crate::operation::keyspace::Lease;
+use crate::operation::keyspace::locks::Attributes;
 use crate::operation::typed::Reply;
 use crate::types::Version;
 
@@ -29,6 +30,7 @@ fn ensure(holds: bool, what: &str) -> Result<(), Error> {
 /// What the steps of a part tell the later ones.
 struct Context {
     lease: u64,
+    attributes: Attributes,
     walls_ahead_ms: i64,
 }
 
@@ -49,7 +51,11 @@ impl Applier<'_> {
             let steps = steps.map_err(|error| Error::invalid(format!("the history cannot be read: {error}")))?;
             self.machine.watched_histories.remove(name);
             let bytes_before = self.recorder.bytes;
-            let mut context = Context { lease: 0, walls_ahead_ms: self.machine.meta.stamp.walls_ahead_ms };
+            let mut context = Context {
+                lease: 0,
+                attributes: Attributes::NONE,
+                walls_ahead_ms: self.machine.meta.stamp.walls_ahead_ms,
+            };
             let replayed = steps.into_iter().try_for_each(|step| {
                 self.recorder.check_growth(bytes_before)?;
                 self.replay_step(name, step, is_copy, &mut context)
@@ -85,13 +91,16 @@ impl Applier<'_> {
         match step {
             Step::Begin(_) | Step::WallsAhead(_) => {}
             Step::LeaseOfNext(id) => context.lease = id,
+            Step::AttributesOfNext(attributes) => context.attributes = attributes,
+            Step::Session(session) => self.put_session(name, &session)?,
             Step::Lease { id, ttl_ms } => {
                 ensure(id != 0 && ttl_ms <= LEASE_MS_MAX, "a lease is not possible")?;
                 // The restore still writes their keys. It ends with a rename.
                 self.pause_leases(name);
                 self.set_lease(name, Lease { id, ttl_ms, left_ms: ttl_ms })?;
             }
-            Step::Key { key, value, expiry_ms, version, lineage } => {
+            Step::Key { key, value, expiry_ms, version, created, puts, lease } => {
+                let lineage = Lineage { created, puts, lease, attributes: std::mem::take(&mut context.attributes) };
                 let is_first = last.version < history.first_change && (Version(1)..=last.version).contains(&version);
                 ensure(is_first, "a key is out of order")?;
                 self.check_value(&value)?;
@@ -111,8 +120,9 @@ impl Applier<'_> {
                 self.recorder.replayed_ms = Some(context.clock_of_wall(time_ms).min(self.machine.clock_ms()));
                 let record = ValueRecord::plain(version, expiry_ms.map(|ms| context.clock_of_wall(ms)), value);
                 let lease = if kind == Kind::Put { std::mem::take(&mut context.lease) } else { 0 };
+                let attributes = std::mem::take(&mut context.attributes);
                 let new = match kind {
-                    Kind::Put => NewValue::Leased(&record, lease),
+                    Kind::Put => NewValue::Whole(&record, lease, &attributes),
                     Kind::Delete => NewValue::Delete,
                     Kind::Expire => NewValue::Expire,
                     Kind::Clear => {

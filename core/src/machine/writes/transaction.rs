@@ -4,6 +4,7 @@ use crate::error::Error;
 use crate::limits::{BATCH_OPS_MAX, TRANSACTION_DEPTH_MAX};
 use crate::machine::writes::limits::check_value;
 use crate::machine::writes::{batch, condition};
+use crate::operation::keyspace::locks::{Action, GuardedOp};
 use crate::operation::{Comparison, Operand, Transaction, TransactionOp};
 
 /// Checks a transaction. Some operations are only for keyspaces, because older members lack them.
@@ -42,6 +43,8 @@ fn count_items(transaction: &Transaction, depth: usize, is_of_keyspace: bool) ->
             TransactionOp::Query(query) => query.read.range.check()?,
             TransactionOp::Set { value, .. } => value.iter().try_for_each(check_value)?,
             TransactionOp::Remove { range, .. } => range.check()?,
+            TransactionOp::Guarded(GuardedOp { action: Action::Put { value, .. }, .. }) => check_value(value)?,
+            TransactionOp::Guarded(_) => {}
         }
     }
     Ok(count)

@@ -4,12 +4,14 @@
 
 mod events;
 mod import;
+pub(crate) mod locks;
 mod query;
 
 use bytes::Bytes;
 
 pub use events::{Event, Events, EventsEnd, EventsRead};
 pub use import::{ImportState, ImportStep, ImportedChange};
+use locks::LockSession;
 pub use query::{Found, Query, SortField};
 
 #[cfg(doc)]
@@ -19,6 +21,7 @@ use super::{Branch, Transaction};
 use crate::codec::{Variants, codec};
 #[cfg(doc)]
 use crate::error::Error;
+use crate::name::KeyRange;
 use crate::system::access::KeySet;
 use crate::types::{Term, Version};
 
@@ -75,6 +78,9 @@ pub enum KeyspaceWrite {
     /// Like `Revoke`, but denied if the lease has a key outside of these.
     #[doc(hidden)]
     RevokeWithin { id: u64, keys: KeySet },
+    /// Like `Grant`, for a lease that is a session.
+    #[doc(hidden)]
+    GrantSession { session: LockSession, ttl_ms: u64 },
 }
 
 /// The reads of a keyspace.
@@ -106,6 +112,15 @@ pub enum KeyspaceRead {
         /// The first id.
         from: u64,
     },
+    /// Returns `Sessions` with at most this one.
+    #[doc(hidden)]
+    Session { id: u64 },
+    /// Returns `Sessions`, in the order of ids.
+    #[doc(hidden)]
+    Sessions { from: u64 },
+    /// Returns `LastRemoval`.
+    #[doc(hidden)]
+    LastRemoval { ranges: Vec<KeyRange>, until: Version },
 }
 
 /// The position of a keyspace after an operation.
@@ -158,6 +173,12 @@ pub enum Outcome {
     },
     /// Changes.
     Events(Events),
+    /// A page of sessions, the id of the next one, and a number that changes whenever one begins or ends.
+    #[doc(hidden)]
+    Sessions { sessions: Vec<LockSession>, next: Option<u64>, index: u64 },
+    /// The version of the last removal after `first`, or 0. None: the search would take too long.
+    #[doc(hidden)]
+    LastRemoval { version: Option<Version>, first: Version },
 }
 
 /// A time to live that keys share. They are deleted together when it ends.
@@ -233,6 +254,7 @@ codec! {
         5: Revoke { id },
         6: Renew { ids },
         7: RevokeWithin { id, keys },
+        8: GrantSession { session, ttl_ms },
     }
 }
 codec! {
@@ -245,6 +267,9 @@ codec! {
         5: Transaction(transaction),
         6: Lease { id, keys_from },
         7: Leases { from },
+        8: Session { id },
+        9: Sessions { from },
+        10: LastRemoval { ranges, until },
     }
 }
 codec! {
@@ -257,6 +282,8 @@ codec! {
         5: Lease { lease, keys, next },
         6: Leases { leases, next },
         7: Events(events),
+        8: Sessions { sessions, next, index },
+        9: LastRemoval { version, first },
     }
 }
 codec! { struct Header { version, term } }

@@ -56,6 +56,11 @@ impl BucketRights {
             // Only the reply shows the keys of a lease, so the caller's node checks them there.
             KeyspaceRead::Lease { .. } | KeyspaceRead::Describe | KeyspaceRead::Wake(_) => self.has_keys(),
             KeyspaceRead::Leases { .. } => self.read.is_everything(),
+            // The caller's node leaves out the sessions of others.
+            KeyspaceRead::Session { .. } | KeyspaceRead::Sessions { .. } => self.has_keys(),
+            KeyspaceRead::LastRemoval { ranges, .. } => {
+                self.has_keys() && ranges.iter().all(|range| self.read.covers(range))
+            }
         }
     }
 
@@ -79,9 +84,10 @@ impl BucketRights {
                 !self.write.is_empty()
                     && parts.decode().is_ok_and(|parts| parts.iter().all(|part| self.writes(&part.key, false)))
             }
-            Write::OpenSession | Write::Keyspace(KeyspaceWrite::Grant { .. } | KeyspaceWrite::Renew { .. }) => {
-                !self.write.is_empty()
-            }
+            Write::OpenSession
+            | Write::Keyspace(
+                KeyspaceWrite::Grant { .. } | KeyspaceWrite::GrantSession { .. } | KeyspaceWrite::Renew { .. },
+            ) => !self.write.is_empty(),
             Write::Keyspace(KeyspaceWrite::RevokeWithin { keys, .. }) => !self.write.is_empty() && *keys == self.write,
             Write::Edits(_)
             | Write::LoggedRound(_)
@@ -121,6 +127,9 @@ impl BucketRights {
             TransactionOp::Transaction(nested) => self.allows_transaction(nested),
             TransactionOp::Set { key, with_previous, .. } => self.writes(key, *with_previous),
             TransactionOp::Remove { range, with_previous } => self.removes(range, *with_previous),
+            // Each result describes the key.
+            TransactionOp::Guarded(op) if op.action.is_write() => self.writes(&op.key, true),
+            TransactionOp::Guarded(op) => self.reads(&op.key),
         };
         self.has_keys() && compare.iter().all(may_compare) && success.iter().chain(failure).all(may_run)
     }

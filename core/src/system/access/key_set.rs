@@ -34,6 +34,15 @@ impl FromIterator<KeyRange> for KeySet {
 }
 
 impl KeySet {
+    /// Returns the parts of a range that it has.
+    pub fn within(&self, range: &KeyRange) -> Vec<KeyRange> {
+        let common = |own: &KeyRange| KeyRange {
+            start: own.start.clone().max(range.start.clone()),
+            end: own.end.iter().chain(&range.end).min().cloned(),
+        };
+        self.ranges().iter().map(common).filter(|part| part.end.is_none() || part.start < part.end).collect()
+    }
+
     /// Returns its ranges in order.
     pub fn ranges(&self) -> &[KeyRange] {
         &self.0

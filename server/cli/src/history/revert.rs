@@ -86,6 +86,7 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
         return Err(Failure::new(Exit::Refused, "nothing was reverted", "the changes were not confirmed", next));
     }
     let mut writer = Writer::new(context.client.bucket(name), &described, &described);
+    writer.flags_of_version = Some(to_version);
     let written = write_all(&mut writer, context, name, differences(context)?).await;
     summary = Summary { counts: writer.written, written: true, ..summary };
     written.map_err(|failure| {

@@ -18,6 +18,8 @@ pub(super) struct Writer {
     bucket: Bucket,
     has_default_ttl: bool,
     copies_default_ttls: bool,
+    /// The version of this bucket whose flags of Consul's API the keys get.
+    pub flags_of_version: Option<u64>,
     waiting: Vec<Difference>,
     bytes: usize,
     pub written: Counts,
@@ -31,6 +33,7 @@ impl Writer {
             bucket,
             has_default_ttl: target.default_ttl_ms.is_some(),
             copies_default_ttls: source.had_default_ttl,
+            flags_of_version: None,
             waiting: Vec::new(),
             bytes: 0,
             written: Counts::default(),
@@ -83,6 +86,6 @@ impl Writer {
                 Some(Entry { key, value, .. }) => batch.put(key, value),
             };
         }
-        txn.then(batch).copies_default_ttls(self.copies_default_ttls)
+        txn.then(batch).copies_default_ttls(self.copies_default_ttls).flags_of_version(self.flags_of_version)
     }
 }

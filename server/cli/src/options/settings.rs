@@ -7,13 +7,14 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use drey_core::internal::LEADER_PRIORITY_DEFAULT;
+use drey_service::internal::consul::DEFAULT_DATACENTER;
 use drey_service::internal::{AccessSettings, EtcdLimits, SCRIPT_TIME_DEFAULT};
 
 use super::address;
 use super::etcd_limits::{REQUEST_BYTES, TXN_OPS, parse_bytes, parse_ops};
 use super::failover::FailoverArgs;
 use super::security::{AUDIT_WRITES, LOGIN_TTL, TLS_MIN_VERSION, is_tls13, parse_buckets, parse_login_ttl};
-use super::start::{LEADER_PRIORITY, MAX_SCRIPT_TIME, METRICS_PORT, StartArgs, parse_script_time};
+use super::start::{CONSUL_DATACENTER, LEADER_PRIORITY, MAX_SCRIPT_TIME, METRICS_PORT, StartArgs, parse_script_time};
 use crate::config::Origin;
 
 /// The options of `drey start`.
@@ -33,6 +34,8 @@ pub struct Settings {
     pub failover: FailoverArgs,
     /// Those that raise the limits of etcd's API.
     pub etcd_limits: EtcdLimits,
+    /// `--consul-datacenter`.
+    pub consul_datacenter: String,
     /// `--login-ttl` and `--audit-writes`.
     pub access: AccessSettings,
     /// `--tls-min-version`.
@@ -61,6 +64,7 @@ impl From<StartArgs> for Settings {
                 txn_ops: args.value(TXN_OPS, parse_ops).unwrap_or(EtcdLimits::DEFAULT.txn_ops),
                 request_bytes: args.value(REQUEST_BYTES, parse_bytes).unwrap_or(EtcdLimits::DEFAULT.request_bytes),
             },
+            consul_datacenter: args.value(CONSUL_DATACENTER, str::parse).unwrap_or(DEFAULT_DATACENTER.to_owned()),
             access: AccessSettings {
                 login_ttl_ms: args.value(LOGIN_TTL, parse_login_ttl),
                 audited: args.value(AUDIT_WRITES, parse_buckets).unwrap_or_default(),

@@ -20,7 +20,7 @@ use crate::config::Origins;
 
 /// The options of a node.
 #[derive(Debug, Clone, Args)]
-#[command(arg = memory_option(), arg = max_script_time_option(), arg = metrics_port_option(), args = super::failover::options(), args = super::etcd_limits::options(), args = super::security::options())]
+#[command(arg = memory_option(), arg = max_script_time_option(), arg = metrics_port_option(), arg = consul_datacenter_option(), args = super::failover::options(), args = super::etcd_limits::options(), args = super::security::options())]
 pub struct StartArgs {
     /// Configuration file in TOML or YAML; options and variables override it
     #[arg(long, env = "DREY_CONFIG", value_name = "FILE", hide_env_values = true)]
@@ -205,6 +205,20 @@ pub(super) fn parse_script_time(text: &str) -> Result<Duration, String> {
 }
 
 pub(super) const METRICS_PORT: &str = "metrics-port";
+
+pub(super) const CONSUL_DATACENTER: &str = "consul-datacenter";
+
+/// Defines `--consul-datacenter`.
+fn consul_datacenter_option() -> clap::Arg {
+    clap::Arg::new(CONSUL_DATACENTER)
+        .long(CONSUL_DATACENTER)
+        .env("DREY_CONSUL_DATACENTER")
+        .hide_env_values(true)
+        .value_name("NAME")
+        .default_value(drey_service::internal::consul::DEFAULT_DATACENTER)
+        .value_parser(clap::builder::NonEmptyStringValueParser::new())
+        .help("Datacenter of Consul's API; calls for any other are refused")
+}
 
 /// Defines `--metrics-port`.
 fn metrics_port_option() -> Arg {

@@ -3,7 +3,7 @@
 use drey_core::internal::{Command, Reply};
 use drey_core::operation::Write;
 use drey_service::Call;
-use drey_service::internal::{kv, wrong_reply};
+use drey_service::internal::{consul, kv, wrong_reply};
 use drey_service::json::batches::{Batch, BatchResults, Txn, TxnResults, result_bytes};
 
 use super::buckets::{BucketPath, IdempotencyHeader};
@@ -39,8 +39,13 @@ pub(crate) async fn txn(
     input: Input<BucketPath, (), IdempotencyHeader, JsonBody<Txn>>,
 ) -> Result<WithData<Json<TxnResults>>, Refusal> {
     let Input { path: BucketPath { bucket }, body: JsonBody(txn), id, .. } = input;
-    let write = Write::try_from(txn)?.into();
-    match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
+    let flags_of_version = txn.flags_of_version.map(drey_core::Version);
+    let command = Command { bucket: bucket.0, id, write: Write::try_from(txn)?.into() };
+    let reply = match flags_of_version {
+        Some(version) => Box::pin(consul::write_with_former_flags(call, command, version)).await?,
+        None => kv::write(call, command).await?,
+    };
+    match reply {
         Reply::Txn { succeeded, version, results } => {
             Ok(WithData(result_bytes(&results), Json(TxnResults::new(succeeded, version, results))))
         }

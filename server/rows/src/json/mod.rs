@@ -24,6 +24,7 @@ pub(crate) struct Json {
     /// The first value of the file decides this, and the first row the dialect.
     form: Option<Form>,
     dialect: Option<Dialect>,
+    flags: u64,
     array: Option<Open>,
     object: Option<Open>,
     /// The members of a plain object that were read to recognize it.
@@ -68,7 +69,7 @@ impl Json {
             _ => None,
         };
         let form = (options.format == Some(Format::Object)).then_some(Form::Object);
-        Json { options: options.clone(), form, dialect, array: None, object: None, members: VecDeque::new() }
+        Json { options: options.clone(), form, dialect, flags: 0, array: None, object: None, members: VecDeque::new() }
     }
 
     fn read_row(&mut self, text: &mut Text, notes: &mut Notes) -> Result<Row, Error> {
@@ -78,6 +79,13 @@ impl Json {
 
     fn row_of(&mut self, fields: &Fields, text: &Text, notes: &mut Notes) -> Result<Row, Error> {
         let dialect = *self.dialect.get_or_insert_with(|| fields.dialect());
+        if dialect == Dialect::Consul && self.options.keeps_flags {
+            let flags =
+                fields.get("flags").map(|json| json.trim_matches('"')).filter(|text| !["null", ""].contains(text));
+            // Tools that read numbers as floats write 0.0.
+            let flags = flags.map_or(Ok(0), |text| text.trim_end_matches(".0").parse());
+            self.flags = flags.map_err(|_| text.error("the flags are not a whole number of 64 bits"))?;
+        }
         fields.row(dialect, &self.options, text, notes)
     }
 
@@ -173,6 +181,10 @@ impl Member {
 }
 
 impl Parser for Json {
+    fn flags(&self) -> Option<u64> {
+        (self.dialect == Some(Dialect::Consul)).then_some(self.flags)
+    }
+
     fn next(&mut self, text: &mut Text, notes: &mut Notes) -> Result<Option<Row>, Error> {
         loop {
             if let Some(member) = self.members.pop_front() {

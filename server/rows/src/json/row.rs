@@ -72,6 +72,7 @@ impl Fields<'_> {
                     return Err(text.error(why).advise(advice));
                 }
                 Role::Version => continue,
+                Role::Other if dialect == Dialect::Consul && options.keeps_flags && is_same(name, "flags") => continue,
                 Role::Other
                     if name == part::FIELD && json.get().starts_with('{') && !self.has(Role::Value, options) =>
                 {

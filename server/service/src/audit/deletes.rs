@@ -162,5 +162,7 @@ fn of_branch(branch: &Branch) -> u64 {
         TransactionResult::Transaction(nested) => of_branch(nested),
         _ => 0,
     };
-    branch.results.iter().map(of_result).sum()
+    let is_rolled_back =
+        branch.results.iter().any(|it| matches!(it, TransactionResult::Guarded { unmet: Some(_), .. }));
+    if is_rolled_back { 0 } else { branch.results.iter().map(of_result).sum() }
 }

@@ -142,6 +142,7 @@ fn keys_in(op: &TransactionOp) -> Vec<KeyRange> {
         TransactionOp::Op(op) => Vec::from_iter(key_of(op)),
         TransactionOp::Transaction(nested) => nested.success.iter().chain(&nested.failure).flat_map(keys_in).collect(),
         TransactionOp::Set { key, .. } => vec![KeyRange::of_key(key.as_bytes().clone())],
+        TransactionOp::Guarded(op) if op.action.is_write() => vec![KeyRange::of_key(op.key.as_bytes().clone())],
         TransactionOp::Remove { range, .. } => vec![range.clone()],
         _ => Vec::new(),
     }

@@ -99,6 +99,8 @@ pub struct Budgets {
     clients: Mutex<Clients>,
     script_time_limit_ms: AtomicU64,
     etcd_limits: OnceLock<EtcdLimits>,
+    /// `--consul-datacenter`.
+    pub(crate) datacenter: OnceLock<String>,
     pub(crate) access: OnceLock<crate::access::AccessSettings>,
     checked_ms: AtomicU64,
     closed: AtomicU64,
@@ -170,6 +172,7 @@ impl Budgets {
             clients: Mutex::default(),
             script_time_limit_ms: AtomicU64::new(SCRIPT_TIME_DEFAULT.as_millis() as u64),
             etcd_limits: OnceLock::new(),
+            datacenter: OnceLock::new(),
             access: OnceLock::new(),
             checked_ms: AtomicU64::new(0),
             closed: AtomicU64::new(0),

@@ -43,6 +43,8 @@ pub struct Txn {
     /// evictable.
     #[serde(default)]
     copies_default_ttls: bool,
+    /// For a revert: the keys that `success` puts then get the flags of Consul's API that they had at this version.
+    pub flags_of_version: Option<u64>,
 }
 
 #[derive(Debug, Deserialize, JsonSchema)]
@@ -195,7 +197,7 @@ impl TryFrom<Batch> for Write {
 impl TryFrom<Txn> for Write {
     type Error = Error;
 
-    fn try_from(Txn { compare, success, failure, copies_default_ttls }: Txn) -> Result<Write, Error> {
+    fn try_from(Txn { compare, success, failure, copies_default_ttls, .. }: Txn) -> Result<Write, Error> {
         let mut success = operations(success)?;
         if copies_default_ttls {
             mark_default_ttls(&mut success);

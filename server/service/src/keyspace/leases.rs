@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::internal::access::KeySet;
+use drey_core::internal::locks::{Action, GuardedOp, Locking};
 use drey_core::operation::ReadMode::Linearizable;
 use drey_core::operation::keyspace::{Header, KeyspaceRead, KeyspaceWrite, Lease, Outcome, Refusal};
 use drey_core::operation::{Transaction, TransactionOp};
@@ -26,7 +27,11 @@ impl Keyspace<'_> {
         while let Some(transaction) = nested.pop() {
             for op in transaction.success.iter().chain(&transaction.failure) {
                 match op {
-                    TransactionOp::Set { lease: Some(id @ 1..), .. } => _ = ids.insert(*id),
+                    TransactionOp::Set { lease: Some(id @ 1..), .. }
+                    | TransactionOp::Guarded(GuardedOp {
+                        action: Action::Put { locking: Locking::Acquire(id), .. },
+                        ..
+                    }) => _ = ids.insert(*id),
                     TransactionOp::Transaction(inner) => nested.push(inner),
                     _ => {}
                 }
@@ -37,7 +42,7 @@ impl Keyspace<'_> {
 
     /// Fails if a lease has a key that the caller may not write. As in etcd, it must neither renew nor join such a
     /// lease.
-    async fn check_leases(self, ids: BTreeSet<u64>) -> Result<(), Error> {
+    pub(super) async fn check_leases(self, ids: BTreeSet<u64>) -> Result<(), Error> {
         // The request keeps its memory for its own write.
         let part = self.call.new_part(self.call.left_ms());
         for id in ids {
@@ -63,11 +68,13 @@ impl Keyspace<'_> {
         }
     }
 
+    pub(super) fn revocation(self, id: u64) -> KeyspaceWrite {
+        self.writable_keys().map_or(KeyspaceWrite::Revoke { id }, |keys| KeyspaceWrite::RevokeWithin { id, keys })
+    }
+
     /// Ends a lease, and returns when all its keys are deleted.
     pub async fn revoke(self, id: u64) -> Result<Header, Error> {
-        let revoke = || {
-            self.writable_keys().map_or(KeyspaceWrite::Revoke { id }, |keys| KeyspaceWrite::RevokeWithin { id, keys })
-        };
+        let revoke = || self.revocation(id);
         let mut answer = self.write(revoke).await;
         while let Ok((_, Outcome::Unfinished)) = answer {
             answer = self.write(revoke).await;

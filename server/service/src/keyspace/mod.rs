@@ -1,5 +1,6 @@
 //! The calls on [keyspaces](drey_core::operation::keyspace), which etcd's clients use.
 
+pub(crate) mod consul;
 mod leases;
 mod pages;
 mod watch;

@@ -80,6 +80,7 @@ fn first_key(transaction: &Transaction) -> Option<&Bytes> {
     match transaction.success.iter().chain(&transaction.failure).next()? {
         TransactionOp::Op(op) => key_of(op),
         TransactionOp::Set { key, .. } => Some(key.as_bytes()),
+        TransactionOp::Guarded(op) => Some(op.key.as_bytes()),
         TransactionOp::Remove { range, .. } => range.start.as_ref(),
         TransactionOp::Scan(read) => read.range.start.as_ref(),
         TransactionOp::Query(query) => query.read.range.start.as_ref(),

@@ -361,6 +361,16 @@ fn buckets() -> Vec<Input> {
             ..Default::default()
         })
         .refused("commands"),
+        raw("drey.v1.Buckets/PutWithFlags", "empty entries", ALL, |_| vec![empty_elements(2)]).refused("other fields"),
+        call("Buckets/PutWithFlags", "too many keys", |target| PutWithFlagsRequest {
+            bucket: target.history_bucket(),
+            entries: vec![Default::default(); BATCH_OPS_MAX + 1],
+        })
+        .refused("at most"),
+        call("Buckets/ScanFlags", "a large bucket", |target| ScanFlagsRequest {
+            bucket: target.history_bucket(),
+            start: Bytes::new(),
+        }),
         // The node then counts the bucket in the background, which would be charged to a later row.
         call("Buckets/Update", "a quota for a large bucket", |target| UpdateBucketRequest {
             name: target.bucket.clone(),

@@ -4,6 +4,7 @@
 //! inputs. The inputs only need a [`Target`], so they can also be sent to a running cluster. [`walk`]
 //! sends them to a node that counts its allocations and its reads, and checks them.
 
+mod consul;
 mod crowds;
 mod etcd;
 mod grpc;

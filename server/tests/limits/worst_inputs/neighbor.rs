@@ -9,7 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::target::{Outcome, Target};
-use super::{Input, MIB, etcd, grpc, redis, rest};
+use super::{Input, MIB, consul, etcd, grpc, redis, rest};
 use crate::support::processes::Cluster;
 use crate::support::redis::Redis;
 
@@ -24,11 +24,12 @@ const ERRORS_OF_REDIS: [&str; 5] =
 /// A name, how to store the data, and the inputs.
 type Protocol = (&'static str, fn(&Target), fn() -> Vec<Input>);
 
-const PROTOCOLS: [Protocol; 4] = [
+const PROTOCOLS: [Protocol; 5] = [
     ("redis", redis::store, redis::inputs),
     ("grpc", grpc::store, grpc::inputs),
     ("rest", grpc::store, rest::inputs),
     ("etcd", etcd::store, etcd::inputs),
+    ("consul", consul::store, consul::inputs),
 ];
 
 /// `DREY` names another program than that of the tests, and `NEIGHBOR_SECONDS` another time.

@@ -121,7 +121,7 @@ fn grpc_calls_keep_their_budgets_of_allocations() {
     let headers = "authorization: Basic ZGVmYXVsdDpyb290\r\n";
     let identity = r#"{"name": "app", "grants": ["default:write", "etcd:write"]}"#;
     let created = Client::connect_to(node.address.parse().unwrap()).request("POST /v1/tokens", headers, identity);
-    check_grpc_calls(&mut node, Some(&format!("Bearer {}", created.json(201)["token"].as_str().unwrap())));
+    check_grpc_calls(&mut node, Some(&format!("Bearer {}", created.json(200)["token"].as_str().unwrap())));
 }
 
 fn check_grpc_calls(node: &mut MeasuredNode, authorization: Option<&str>) {

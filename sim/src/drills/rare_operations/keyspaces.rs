@@ -29,14 +29,14 @@ pub(super) fn keyspaces(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     mistakes(client)
 }
 
-fn outcome(reply: Reply) -> Result<Outcome, Stop> {
+pub(super) fn outcome(reply: Reply) -> Result<Outcome, Stop> {
     match reply.extended() {
         Some(ExtendedReply::Keyspace { outcome, .. }) => Ok(outcome),
         _ => Err(broken("a keyspace answers", reply)),
     }
 }
 
-fn write(client: &mut DrillClient<'_>, write: KeyspaceWrite) -> Result<Outcome, Stop> {
+pub(super) fn write(client: &mut DrillClient<'_>, write: KeyspaceWrite) -> Result<Outcome, Stop> {
     outcome(client.extended(ExtendedWrite::Keyspace(write))?)
 }
 
@@ -44,7 +44,7 @@ fn keys(client: &mut DrillClient<'_>) -> Result<Vec<Bytes>, Stop> {
     Ok(client.list(KeyRange::default())?.into_iter().map(|entry| entry.key).collect())
 }
 
-fn of_ops(ops: impl IntoIterator<Item = TransactionOp>) -> Transaction {
+pub(super) fn of_ops(ops: impl IntoIterator<Item = TransactionOp>) -> Transaction {
     Transaction::new(Vec::new(), ops.into_iter().collect(), Vec::new())
 }
 

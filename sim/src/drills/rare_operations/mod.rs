@@ -7,6 +7,7 @@ mod fields;
 mod functions;
 mod histories;
 mod keyspaces;
+mod lock_sessions;
 mod protection;
 mod quotas;
 
@@ -21,5 +22,6 @@ pub(super) fn rare_operations(client: &mut DrillClient<'_>) -> Result<(), Stop> 
     functions::functions(client)?;
     fields::fields(client)?;
     quotas::quotas(client)?;
+    lock_sessions::lock_sessions(client)?;
     protection::protection(client)
 }

@@ -63,7 +63,7 @@ fn random_key(rng: &mut Rng) -> Key {
     key_of(rng.below(KEYS))
 }
 
-fn write_to(bucket: BucketName, write: Write) -> Request {
+pub(super) fn write_to(bucket: BucketName, write: Write) -> Request {
     Request::any(Operation::Write(Command { bucket, id: None, write }))
 }
 

@@ -5,6 +5,7 @@
 //! After the faults, all leases must end, and the watchers must learn that.
 
 mod holder;
+pub(crate) mod lock_sessions;
 mod transactions;
 
 use bytes::Bytes;

@@ -5,6 +5,7 @@
 
 use std::collections::{HashSet, VecDeque};
 
+use drey_client::proto::FlaggedEntry;
 use drey_client::proto::{PutOp, op::Op};
 use drey_client::{Code, Error};
 use drey_rows::Row;
@@ -38,7 +39,8 @@ impl Batches {
         Batches { writer, pending: VecDeque::new(), keys: HashSet::new(), rows_done }
     }
 
-    pub(super) async fn send(&mut self, rows: Vec<Row>) -> Result<(), Error> {
+    /// `flags` has those of each row, if the rows are Consul's.
+    pub(super) async fn send(&mut self, rows: Vec<Row>, flags: Vec<u64>) -> Result<(), Error> {
         if rows.is_empty() {
             return Ok(());
         }
@@ -51,7 +53,7 @@ impl Batches {
         }
         self.keys.extend(&keys);
         let count = rows.len() as u64;
-        let reply = tokio::spawn(write(self.writer.clone(), rows));
+        let reply = tokio::spawn(write(self.writer.clone(), rows, flags));
         self.pending.push_back(PendingBatch { reply, keys, rows: count });
         // Let the task send the batch before the next rows are read.
         tokio::task::yield_now().await;
@@ -78,7 +80,15 @@ impl Batches {
 }
 
 /// Writes the collections, and then the values that no collection follows.
-async fn write(writer: Writer, rows: Vec<Row>) -> Result<(), Error> {
+async fn write(writer: Writer, rows: Vec<Row>, flags: Vec<u64>) -> Result<(), Error> {
+    if !flags.is_empty() {
+        let entry = |(row, flags): (&Row, u64)| FlaggedEntry { key: row.key.clone(), value: row.value.clone(), flags };
+        writer.bucket.put_with_flags(rows.iter().zip(flags).map(entry).collect()).await?;
+        // Consul writes no such rows. A second put adds their times to live, and keeps their flags.
+        if rows.iter().all(|row| row.ttl_ms.is_none() && row.part.is_none()) {
+            return Ok(());
+        }
+    }
     let (mut puts, mut parts, mut bytes) = (Vec::<PutOp>::new(), Vec::new(), 0);
     for Row { key, value, ttl_ms, part } in rows {
         let Some(mut part) = part else {

@@ -39,6 +39,8 @@ pub(super) enum Use {
 pub(super) struct Input<'a> {
     args: &'a SourceArgs,
     purpose: Use,
+    /// Whether the bucket stores the flags of Consul's rows.
+    pub keeps_flags: bool,
     /// The options that reach the same cluster, for suggestions.
     connection: String,
     file: File,
@@ -76,7 +78,7 @@ impl<'a> Input<'a> {
             let options = Some(args.typed_options(""));
             let state = Checkpoint { bucket: bucket.to_owned(), rows: 0, bytes: metadata.len(), modified_ms, options };
             let start = metadata.is_file().then(|| file.stream_position()).transpose()?;
-            Ok(Input { args, purpose, connection, file, taken, start, state })
+            Ok(Input { args, purpose, keeps_flags: false, connection, file, taken, start, state })
         };
         open().map_err(|error| unreadable(args, &error))
     }
@@ -94,8 +96,10 @@ impl<'a> Input<'a> {
         if let Some(start) = self.start {
             (&self.file).seek(SeekFrom::Start(start)).map_err(|error| unreadable(self.args, &error))?;
         }
-        let rows = Rows::open(self.taken.as_slice().chain(&self.file), &self.args.options())
-            .map_err(|error| self.invalid(&error))?;
+        let mut options = self.args.options();
+        options.keeps_flags = self.keeps_flags;
+        let rows =
+            Rows::open(self.taken.as_slice().chain(&self.file), &options).map_err(|error| self.invalid(&error))?;
         Ok(Pass { input: self, rows, expected: None })
     }
 
@@ -151,6 +155,11 @@ fn unreadable(args: &SourceArgs, error: &io::Error) -> Failure {
 }
 
 impl Pass<'_> {
+    /// Returns whether the rows so far are those of Consul.
+    pub(super) fn is_of_consul(&self) -> bool {
+        self.rows.flags().is_some()
+    }
+
     /// Fails if a part of a collection is missing before this row, or before the end.
     fn check_order(&mut self, row: Option<&Row>) -> Result<(), Failure> {
         let found = row.map(|row| (&row.key, row.part.as_ref().map_or(0, |part| part.position)));
@@ -172,6 +181,10 @@ impl Source for Pass<'_> {
     fn next_row(&mut self) -> Result<Option<Row>, Failure> {
         let row = self.rows.next_row().map_err(|error| self.input.invalid(&error))?;
         self.check_order(row.as_ref()).map(|()| row)
+    }
+
+    fn flags(&self) -> Option<u64> {
+        if self.input.keeps_flags { self.rows.flags() } else { None }
     }
 
     fn describe(&self) -> (String, &Notes) {

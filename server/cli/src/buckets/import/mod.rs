@@ -1,5 +1,5 @@
 //! `drey import`: writes the rows of a [`mod@file`], or the keys of [`redis`], to a bucket, in [`batches`]. An
-//! [`etcd`] is copied with its revisions. [`binary`] recognizes the files of both.
+//! [`etcd`] is copied with its revisions. [`binary`] recognizes the files of both. A [`consul`] is read like its export.
 //!
 //! An import that follows its source switches once that is [`quiet`], and after a [`compare`]. [`abort`] ends it
 //! without its source.
@@ -9,6 +9,7 @@ mod args;
 mod batches;
 mod binary;
 mod compare;
+mod consul;
 mod etcd;
 mod file;
 mod losses;
@@ -22,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use drey_client::{Code, Error};
 use drey_rows::{Notes, Row};
+use drey_service::internal::consul::DEFAULT_BUCKET as CONSUL_BUCKET;
 use drey_service::text::numbers::{format_count, format_quantity};
 use serde::Serialize;
 
@@ -61,6 +63,11 @@ trait Source {
     /// Returns what the source is, and what was left out.
     fn describe(&self) -> (String, &Notes);
 
+    /// Returns the flags of the last row, if it is one of Consul and the bucket stores them.
+    fn flags(&self) -> Option<u64> {
+        None
+    }
+
     /// Takes the keys that it has left out so far.
     fn take_losses(&mut self) -> Losses {
         Losses::default()
@@ -84,6 +91,8 @@ struct Counted<'a> {
     /// Unlike `rows`, these count a collection once.
     keys: u64,
     expiring: u64,
+    /// The flags of the rows in the last batch.
+    flags: Vec<u64>,
 }
 
 #[derive(Serialize)]
@@ -102,6 +111,9 @@ struct Summary {
 }
 
 pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<(), Failure> {
+    if let Some(url) = consul::url(&args.source) {
+        return Box::pin(import_consul(context, &args, url)).await;
+    }
     if args.users {
         return Box::pin(users::import(context, &args)).await;
     }
@@ -124,28 +136,70 @@ pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<()
                 return Box::pin(etcd::file::import(context, &args, file, &path)).await;
             }
             Recognized::Rdb(file) => redis::import_file(context, &args, &file).await?,
-            Recognized::Text(pipe) => import_text(context, &args, pipe).await?,
+            Recognized::Text(pipe) => {
+                import_text(
+                    context,
+                    &args,
+                    pipe,
+                    args.source.bucket.as_deref().unwrap_or(implied_bucket()) == CONSUL_BUCKET,
+                )
+                .await?
+            }
         },
     };
     print(context, &summary, started.elapsed())?;
     if args.accept_losses { Ok(()) } else { summary.left_out.check() }
 }
 
-async fn import_text(context: &Context, args: &ImportArgs, pipe: Option<binary::Pipe>) -> Result<Summary, Failure> {
+async fn import_consul(context: &mut Context, args: &ImportArgs, url: (&str, bool)) -> Result<(), Failure> {
+    if args.users || args.abort || args.resume || args.follow || args.once || args.finish {
+        let why = "consul:// copies the present keys once, without users";
+        return Err(Failure::usage("cannot import", why, "the same command without that option"));
+    }
+    let started = Instant::now();
+    let download = consul::download(&args.source, url).await?;
+    let args = ImportArgs { source: download.args, ..args.clone() };
+    let mut summary = import_text(context, &args, Some(download.pipe), true).await?;
+    "a running Consul".clone_into(&mut summary.recognized);
+    summary.notes.extend(download.notes);
+    print(context, &summary, started.elapsed())
+}
+
+/// With `may_create`, a missing bucket is created as Consul's API would.
+async fn import_text(
+    context: &Context,
+    args: &ImportArgs,
+    pipe: Option<binary::Pipe>,
+    may_create: bool,
+) -> Result<Summary, Failure> {
     let bucket = args.source.bucket.as_deref().unwrap_or(implied_bucket());
     let purpose = if args.dry_run { file::Use::DryRun } else { file::Use::Import };
-    let input = file::Input::open(&args.source, pipe, purpose, bucket, context.connection_options.clone())?;
+    let mut input = file::Input::open(&args.source, pipe, purpose, bucket, context.connection_options.clone())?;
     if args.dry_run {
+        // A dry run needs no cluster.
+        input.keeps_flags = may_create;
         return check(bucket, &mut input.rows()?);
     }
     let rows_done = if args.resume { input.rows_done()? } else { 0 };
+    // A wrong bucket or address shows before the check of a large file.
+    let described = match context.client.describe_bucket(bucket).await {
+        Err(error) if may_create && error.code == Code::BucketNotFound => None,
+        Err(error) => return Err(failed(context, bucket, format!("cannot import into bucket `{bucket}`"), &error)),
+        Ok(described) => Some(described),
+    };
+    input.keeps_flags = described.as_ref().is_none_or(|described| described.has_flags);
     if input.can_be_read_twice() {
-        // A wrong bucket or address shows before the check of a large file.
-        has_default_ttl(context, bucket).await?;
         let checked = input.rows().and_then(|mut rows| check(bucket, &mut rows));
         checked.map_err(|failure| failure.and_because("nothing was imported"))?;
     }
-    let summary = copy(context, bucket, &mut input.rows()?, rows_done).await?;
+    if described.is_none() {
+        consul::create_bucket(context, bucket).await?;
+    }
+    let mut rows = input.rows()?;
+    let mut summary = copy(context, bucket, &mut rows, rows_done).await?;
+    if rows.is_of_consul() {
+        summary.notes.extend(consul::visibility_note(bucket, input.keeps_flags));
+    }
     input.forget_progress().map(|()| summary)
 }
 
@@ -156,7 +210,7 @@ fn say(line: &str) {
 
 /// Reads all rows, and writes none.
 fn check(bucket: &str, source: &mut dyn Source) -> Result<Summary, Failure> {
-    let mut rows = Counted { source, rows: 0, keys: 0, expiring: 0 };
+    let mut rows = Counted { source, rows: 0, keys: 0, expiring: 0, flags: Vec::new() };
     let (progress, mut batch) = (rows.progress("rows checked"), Vec::new());
     while rows.fill(&mut batch)? {
         batch.clear();
@@ -184,7 +238,7 @@ async fn copy_with(
     rows_done: u64,
 ) -> Result<Summary, Failure> {
     let bucket = writer.bucket.name();
-    let mut rows = Counted { source, rows: 0, keys: 0, expiring: 0 };
+    let mut rows = Counted { source, rows: 0, keys: 0, expiring: 0, flags: Vec::new() };
     while rows.rows < rows_done && rows.next()?.is_some() {}
     let mut batches = Batches::new(writer.clone(), rows.rows);
     let outcome = send_all(&mut rows, &mut batches).await;
@@ -205,7 +259,7 @@ async fn send_all(rows: &mut Counted<'_>, batches: &mut Batches) -> Result<Resul
     loop {
         let mut batch = Vec::new();
         let has_more = rows.fill(&mut batch);
-        batches.send(batch).await?;
+        batches.send(batch, std::mem::take(&mut rows.flags)).await?;
         if !matches!(has_more, Ok(true)) {
             return batches.finish().await.map(|()| has_more.map(drop));
         }
@@ -248,10 +302,12 @@ impl Counted<'_> {
     /// Fills an empty batch. Returns whether more rows may follow.
     fn fill(&mut self, batch: &mut Vec<Row>) -> Result<bool, Failure> {
         let mut bytes = 0;
+        self.flags.clear();
         while batch.len() < BATCH_ROWS_MAX && bytes < BATCH_BYTES_MAX {
             let Some(row) = self.next()? else { return Ok(false) };
             bytes += row.key.len() + row.value.len() + row.part.as_ref().map_or(0, |part| part.size());
             batch.push(row);
+            self.flags.extend(self.source.flags());
         }
         Ok(true)
     }

@@ -113,7 +113,7 @@ async function write(selection, { remaining, empties }, onProgress) {
   const { bucket, from, to, signal } = selection;
   const { is_protected, default_ttl_ms, had_default_ttl } = await describe(bucket, signal);
   if (is_protected && empties) throw new Error(WOULD_BE_EMPTY);
-  const writer = new Writer(bucket, Boolean(default_ttl_ms), had_default_ttl);
+  const writer = new Writer(bucket, Boolean(default_ttl_ms), had_default_ttl, to);
   const undo = `A revert to version ${from} undoes this.`;
   // A protected bucket gets the key that remains before it loses any.
   const first = is_protected && remaining?.effect === "added" ? remaining : null;

@@ -89,8 +89,8 @@ export class Writer {
   /** If it is set, keys are deleted only while this one exists. */
   remaining = null;
 
-  constructor(bucket, hasDefaultTtl, hadDefaultTtl) {
-    Object.assign(this, { bucket, hasDefaultTtl, hadDefaultTtl });
+  constructor(bucket, hasDefaultTtl, hadDefaultTtl, version) {
+    Object.assign(this, { bucket, hasDefaultTtl, hadDefaultTtl, version });
   }
 
   async push(difference) {
@@ -114,7 +114,7 @@ export class Writer {
     if (isGuarded) compare.push({ key: this.remaining, condition: { exists: true } });
     const success = part.flatMap((difference) => this.#operations(difference));
     const failure = isGuarded ? [{ get: this.remaining }] : [];
-    const txn = { compare, success, failure, copies_default_ttls: this.hadDefaultTtl };
+    const txn = { compare, success, failure, copies_default_ttls: this.hadDefaultTtl, flags_of_version: this.version };
     const { succeeded, results } = await send("POST", `${path(this.bucket)}/txn`, txn);
     if (succeeded) {
       this.written += part.length;

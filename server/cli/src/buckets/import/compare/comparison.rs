@@ -3,6 +3,7 @@
 use std::{fmt, io};
 
 use bytes::Bytes;
+use drey_client::proto::FlaggedEntry;
 use drey_client::{Code, Error, Scan};
 use drey_core::limits::TTL_MS_MAX;
 use drey_io::runtime;
@@ -35,6 +36,10 @@ pub(in crate::buckets::import) struct Comparison {
     times: Times,
     /// Whether the source has revisions.
     has_versions: bool,
+    /// Whether the source has the flags of Consul.
+    has_flags: bool,
+    /// The source has only the keys that begin with this.
+    pub prefix: Bytes,
     keys: u64,
     /// The keys of the source that drey cannot hold.
     pub losses: Losses,
@@ -56,6 +61,23 @@ impl fmt::Display for Difference {
     }
 }
 
+/// Reads the flags of a bucket's keys beside a scan.
+struct Flags {
+    page: Vec<FlaggedEntry>,
+    next: Option<Bytes>,
+}
+
+impl Flags {
+    /// The keys must come in order.
+    async fn of(&mut self, bucket: &drey_client::Bucket, key: &Bytes) -> Result<u64, Error> {
+        while let Some(start) = self.next.take_if(|next| *next <= *key) {
+            let page = bucket.scan_flags(start).await?;
+            *self = Flags { page: page.entries, next: page.next };
+        }
+        Ok(self.page.binary_search_by(|entry| entry.key.cmp(key)).map_or(0, |at| self.page[at].flags))
+    }
+}
+
 fn no_room(error: io::Error) -> Failure {
     Failure::local("cannot use a temporary file in TMPDIR", &error)
 }
@@ -66,6 +88,8 @@ impl Comparison {
             piles: Piles::new(),
             times,
             has_versions: false,
+            has_flags: false,
+            prefix: Bytes::new(),
             keys: 0,
             losses: Losses::default(),
             is_unfinished: false,
@@ -106,7 +130,8 @@ impl Comparison {
         let mut count = 0_u64;
         while let Some(row) = source.next_row()? {
             if let Some(print) = digester.take(row, runtime::now().wall_ms) {
-                self.add(&print, origin)?;
+                self.has_flags |= source.flags().is_some();
+                self.add(&Fingerprint { flags: source.flags().unwrap_or(0), ..print }, origin)?;
             }
             count += 1;
             if count.is_multiple_of(1_000) && !goes_on(count) {
@@ -125,7 +150,7 @@ impl Comparison {
     ) -> Result<(), Failure> {
         let bucket = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN)).bucket(name);
         self.is_unfinished = context.client.describe_bucket(name).await.is_ok_and(|it| it.importing.is_some());
-        match self.add_scan(&bucket, Scan::all().elements()).await? {
+        match self.add_scan(&bucket, Scan::prefix(self.prefix.clone()).elements()).await? {
             Err(error) if error.code != Code::BucketNotFound => {
                 Err(failed(context, name, format!("cannot read bucket `{name}`"), &error))
             }
@@ -143,6 +168,7 @@ impl Comparison {
             Ok(chunks) => (Digester::default(), chunks),
             Err(error) => return Ok(Err(error)),
         };
+        let mut flags = Flags { page: Vec::new(), next: self.has_flags.then(|| self.prefix.clone()) };
         loop {
             let chunk = match chunks.next_chunk().await {
                 Ok(Some(chunk)) => chunk,
@@ -151,9 +177,13 @@ impl Comparison {
             let now_ms = runtime::now().wall_ms;
             self.is_unfinished |= chunk.entries.iter().any(|entry| entry.key == MARK);
             for entry in chunk.entries.into_iter().filter(|entry| entry.key != MARK) {
+                let flags = match flags.of(bucket, &entry.key).await {
+                    Ok(flags) => flags,
+                    Err(error) => return Ok(Err(error)),
+                };
                 let print =
                     Fingerprint::of_string(entry.key, &entry.value, entry.ttl_ms.map_or(0, |ttl_ms| now_ms + ttl_ms));
-                self.piles.add(&Fingerprint { version: entry.version, ..print }, OF_DREY).map_err(no_room)?;
+                self.piles.add(&Fingerprint { version: entry.version, flags, ..print }, OF_DREY).map_err(no_room)?;
             }
             for part in chunk.parts {
                 let part = part_of(part).map_err(io::Error::other)?;
@@ -206,6 +236,8 @@ impl Comparison {
             format!("is a {} in the source, and a {} in drey", name(source), name(copy))
         } else if source.digest != copy.digest {
             format!("has {}", if source.kind == Some(0) { "another value" } else { "other elements" })
+        } else if source.flags != copy.flags {
+            format!("has the flags {} in the source, and {} in drey", source.flags, copy.flags)
         } else if self.has_versions && source.version != copy.version {
             format!("has revision {} in the source, and {} in drey", source.version, copy.version)
         } else if !self.agree(source.expires_ms, copy.expires_ms, now_ms) {

@@ -16,6 +16,8 @@ pub(in crate::buckets::import) struct Fingerprint {
     pub digest: u128,
     /// The revision, if the source is an etcd.
     pub version: u64,
+    /// The flags, if the source is a Consul.
+    pub flags: u64,
     /// The Unix time at which it expires, and the mean of those of its fields, or 0.
     pub expires_ms: u64,
     pub fields_expire_ms: u64,
@@ -57,6 +59,7 @@ impl Digester {
         let kind = TYPES.iter().position(|name| *name == part.summary.kind.name()).unwrap_or(0) as u8;
         let (sum, count) = self.field_times;
         Some(Fingerprint {
+            flags: 0,
             key,
             kind: (self.elements > 0).then_some(kind),
             digest: self.string.as_ref().map_or(self.digest, |string| string.0.digest128()),

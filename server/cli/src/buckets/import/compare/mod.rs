@@ -6,6 +6,7 @@ mod comparison;
 mod fingerprint;
 mod piles;
 
+use bytes::Bytes;
 use clap::Subcommand;
 use drey_service::json::JsonBytes;
 use drey_service::text::numbers::format_quantity;
@@ -13,7 +14,7 @@ use serde::Serialize;
 
 use super::binary::{self, Recognized};
 use super::redis::{self, RedisUrl};
-use super::{Losses, SourceArgs, etcd, file};
+use super::{Losses, SourceArgs, consul, etcd, file};
 use crate::keys::key_path::implied_bucket;
 use crate::{Context, Exit, Failure};
 pub(super) use comparison::{Comparison, Difference, Times};
@@ -24,7 +25,7 @@ pub(super) use piles::OF_DREY;
 pub(crate) enum CompareCommand {
     /// Compare drey with a source of `drey import`, and name the keys that differ
     ///
-    /// It compares all keys, values, types and times to live, and the revisions of etcd. It changes
+    /// It compares all keys, values, types and times to live, the revisions of etcd and the flags of Consul. It changes
     /// nothing, and exits with 3 if there are differences. Keys that are written meanwhile can differ.
     #[command(allow_missing_positional = true)]
     Compare(SourceArgs),
@@ -108,28 +109,41 @@ impl CompareCommand {
         let (CompareCommand::Compare(args), mut report) = (self, Report::default());
         if let Some(url) = etcd::url(&args) {
             Box::pin(etcd::compare::with_running(context, &args, url, &mut report)).await?;
+        } else if let Some(url) = consul::url(&args) {
+            let download = consul::download(&args, url).await?;
+            report.notes = download.notes;
+            compare_text(context, &download.args, Some(download.pipe), download.prefix.into(), &mut report).await?;
         } else if let Some(url) = RedisUrl::parse(&args, context.client.timeout())? {
             redis::comparison::compare(context, &args, &url, &mut report).await?;
         } else {
             match binary::open(&args)? {
                 Recognized::Rdb(file) => redis::comparison::compare_file(context, &args, &file, &mut report).await?,
                 Recognized::Etcd(file, _) => etcd::compare::with_file(context, &args, file, &mut report).await?,
-                Recognized::Text(pipe) => {
-                    let (bucket, mut comparison) =
-                        (args.bucket.as_deref().unwrap_or(implied_bucket()), Comparison::new(Times::Present));
-                    let input = file::Input::open(
-                        &args,
-                        pipe,
-                        file::Use::Comparison,
-                        bucket,
-                        context.connection_options.clone(),
-                    )?;
-                    comparison.add_source(&mut input.rows()?, 0)?;
-                    comparison.add_bucket(context, bucket).await?;
-                    report.add(context, bucket, comparison)?;
-                }
+                Recognized::Text(pipe) => compare_text(context, &args, pipe, Bytes::new(), &mut report).await?,
             }
         }
         report.finish(context)
     }
+}
+
+/// Compares a file with the keys that have a prefix.
+async fn compare_text(
+    context: &mut Context,
+    args: &SourceArgs,
+    pipe: Option<binary::Pipe>,
+    prefix: Bytes,
+    report: &mut Report,
+) -> Result<(), Failure> {
+    let bucket = args.bucket.as_deref().unwrap_or(implied_bucket());
+    let mut input = file::Input::open(args, pipe, file::Use::Comparison, bucket, context.connection_options.clone())?;
+    input.keeps_flags = context.client.describe_bucket(bucket).await.is_ok_and(|described| described.has_flags);
+    let mut comparison = Comparison::new(Times::Present);
+    comparison.prefix = prefix;
+    let mut rows = input.rows()?;
+    comparison.add_source(&mut rows, 0)?;
+    if rows.is_of_consul() {
+        report.notes.extend(consul::visibility_note(bucket, input.keeps_flags));
+    }
+    comparison.add_bucket(context, bucket).await?;
+    report.add(context, bucket, comparison)
 }

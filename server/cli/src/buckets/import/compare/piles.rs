@@ -16,7 +16,7 @@ const HELD_BYTES_MAX: usize = 64 << 10;
 const READ_BYTES_MAX: u64 = 4 << 20;
 /// A pile that is still large after so many rounds has few keys, many times.
 const ROUNDS_MAX: u64 = 6;
-const FIELDS_BYTES: usize = 4 + 2 + 1 + 16 + 3 * 8;
+const FIELDS_BYTES: usize = 4 + 2 + 1 + 16 + 4 * 8;
 /// The origin of drey's own keys.
 pub(in crate::buckets::import) const OF_DREY: u16 = u16::MAX;
 
@@ -48,7 +48,9 @@ impl Piles {
         out.put_u16(origin);
         out.put_u8(print.kind.unwrap_or(u8::MAX));
         out.put_u128(print.digest);
-        [print.version, print.expires_ms, print.fields_expire_ms].into_iter().for_each(|number| out.put_u64(number));
+        [print.version, print.flags, print.expires_ms, print.fields_expire_ms]
+            .into_iter()
+            .for_each(|number| out.put_u64(number));
         let number = xxh3_64_with_seed(&print.key, self.0[0].1) as usize % PILES;
         let pile = &mut self.0[number].0;
         pile.write_all(&fields).and_then(|()| pile.write_all(&print.key))
@@ -97,6 +99,7 @@ fn read(pile: &mut BufReader<SpooledTempFile>) -> io::Result<Option<(Fingerprint
         kind: Some(fields.get_u8()).filter(|kind| *kind != u8::MAX),
         digest: fields.get_u128(),
         version: fields.get_u64(),
+        flags: fields.get_u64(),
         expires_ms: fields.get_u64(),
         fields_expire_ms: fields.get_u64(),
     };

@@ -39,8 +39,10 @@ impl RedisUrl {
             "rediss" | "valkeys" => true,
             _ if args.file.exists() => return Ok(None),
             _ => {
-                return Err(invalid("drey reads files, etcd://, etcds://, redis://, rediss:// and redis+sentinel://")
-                    .or("curl URL | drey import -"));
+                return Err(invalid(
+                    "drey reads files, consul://, etcd://, etcds://, redis://, rediss:// and redis+sentinel://",
+                )
+                .or("curl URL | drey import -"));
             }
         };
         if !args.typed_options("").is_empty() {

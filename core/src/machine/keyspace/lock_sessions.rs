@@ -1,0 +1,125 @@
+//! The leases that are sessions of Consul's API, and the lock delays that they leave behind.
+//!
+//! The delayed keys are listed under a lease without a time to live, which no client sees. Its end removes their
+//! records, in the same bounded steps as any other.
+
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use super::lease_records::{LockDelay, read_record};
+use crate::codec::Codec;
+use crate::error::Error;
+use crate::knobs::Knob;
+use crate::machine::applier::{Applier, Failure, NewValue, TargetBucket};
+use crate::machine::history::{History, Past, visit_records};
+use crate::machine::record::{StoredRecord, ValueRecord};
+use crate::mutation::ExtraMutation;
+use crate::name::BucketName;
+use crate::operation::keyspace::Lease;
+use crate::operation::keyspace::locks::{Attributes, LockSession, SESSIONS_MAX};
+use crate::store::StoreError;
+use crate::types::Version;
+
+/// With the largest descriptions, these fit into a page.
+const PAGE_SESSIONS_MAX: usize = 64;
+
+impl History {
+    /// Returns a number that rises whenever a lease begins or ends.
+    pub(super) fn session_index(&self) -> u64 {
+        let keyspace = self.keyspace.0.unwrap_or_default();
+        keyspace.granted.saturating_mul(2).saturating_sub(keyspace.leases).saturating_add(1)
+    }
+}
+
+impl Past<'_> {
+    /// Also returns a session that has ended, but still has keys.
+    pub(super) fn session(&self, id: u64) -> Result<Option<LockSession>, StoreError> {
+        read_record(self.reader, &self.lease_keys().session(id))
+    }
+
+    pub(in crate::machine) fn live_session(&self, id: u64) -> Result<Option<LockSession>, StoreError> {
+        if self.lease(id)?.exists() { self.session(id) } else { Ok(None) }
+    }
+
+    /// Returns a page of the sessions, and the id of the next one.
+    pub(in crate::machine) fn sessions(&self, from: u64) -> Result<(Vec<LockSession>, Option<u64>), StoreError> {
+        let page_max = Knob::LeasePageItems.or(PAGE_SESSIONS_MAX);
+        let mut sessions = Vec::new();
+        visit_records(self.reader, self.lease_keys().sessions_from(from), false, |_, record| {
+            sessions.push(LockSession::from_bytes(Bytes::copy_from_slice(record))?);
+            Ok(if sessions.len() > page_max { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        })?;
+        let next = sessions.get(page_max).map(|session| session.id);
+        sessions.truncate(page_max);
+        Ok((sessions, next))
+    }
+
+    pub(super) fn lock_delay(&self, key: &[u8]) -> Result<Option<LockDelay>, StoreError> {
+        read_record(self.reader, &self.lease_keys().lock_delay(key))
+    }
+
+    pub(in crate::machine) fn is_lock_delayed(&self, key: &[u8]) -> Result<bool, StoreError> {
+        let is_delayed = self.lock_delay(key)?.is_some_and(|delay| delay.until_ms > self.clock_ms);
+        Ok(is_delayed && !ExtraMutation::LockDelayIgnored.is_on())
+    }
+}
+
+impl Applier<'_> {
+    pub(super) fn grant_session(
+        &mut self,
+        name: &BucketName,
+        session: &LockSession,
+        ttl_ms: u64,
+    ) -> Result<Lease, Failure> {
+        if self.past(name)?.history.keyspace.0.is_some_and(|keyspace| keyspace.leases >= SESSIONS_MAX) {
+            return Err(Error::QuotaExceeded(format!("the bucket has {SESSIONS_MAX} sessions, the maximum")).into());
+        }
+        let lease = self.grant(name, session.id, ttl_ms)?;
+        self.put_session(name, &LockSession { index: self.past(name)?.history.session_index(), ..session.clone() })?;
+        Ok(lease)
+    }
+
+    pub(in crate::machine) fn put_session(&mut self, name: &BucketName, session: &LockSession) -> Result<(), Failure> {
+        let past = self.past(name)?;
+        if !session.is_valid() || past.lease_record(session.id)?.is_none() {
+            return Err(Error::invalid("the session is not possible").into());
+        }
+        self.put_record(past.lease_keys().session(session.id), Some(session.to_bytes()));
+        Ok(())
+    }
+
+    /// Begins the lock delay of a session that ends now, if it has one.
+    pub(super) fn begin_lock_delay(
+        &mut self,
+        name: &BucketName,
+        session: &LockSession,
+    ) -> Result<Option<LockDelay>, Failure> {
+        if session.lock_delay_ms == 0 {
+            return Ok(None);
+        }
+        let lease = self.past(name)?.unused_lease_id()?;
+        self.set_lease(name, Lease { id: lease, ttl_ms: 0, left_ms: session.lock_delay_ms })?;
+        Ok(Some(LockDelay { lease, until_ms: self.machine.clock_ms().saturating_add(session.lock_delay_ms) }))
+    }
+
+    pub(super) fn delay_lock(&mut self, name: &BucketName, key: &[u8], delay: LockDelay) -> Result<(), Failure> {
+        let former = self.past(name)?.lock_delay(key)?.map_or(0, |former| former.lease);
+        self.move_between_leases(name, key, former, delay.lease);
+        self.put_record(self.past(name)?.lease_keys().lock_delay(key), Some(delay.to_bytes()));
+        Ok(())
+    }
+
+    /// Writes a key again, without its lock.
+    pub(super) fn release_lock(
+        &mut self,
+        target: &TargetBucket,
+        key: &[u8],
+        StoredRecord { header, value }: StoredRecord,
+        version: Version,
+    ) -> Result<(), StoreError> {
+        let record = ValueRecord::plain(version, self.expiry_ms(target, None), value);
+        let attributes = Attributes { lock: None, ..header.lineage.attributes };
+        self.change(target, target.data.key(key), header.expiry_ms, NewValue::Whole(&record, 0, &attributes), version)
+    }
+}

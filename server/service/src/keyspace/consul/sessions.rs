@@ -1,0 +1,68 @@
+//! The calls on sessions.
+
+use drey_core::Error;
+use drey_core::internal::locks::LockSession;
+use drey_core::operation::ReadMode;
+use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Outcome, Refusal};
+
+use super::{ConsulKeyspace, wrong_outcome};
+
+impl ConsulKeyspace<'_> {
+    /// Creates a session, which lasts for `ttl_ms` after each renewal.
+    pub async fn create_session(self, session: LockSession, ttl_ms: u64) -> Result<(), Error> {
+        self.write(|| KeyspaceWrite::GrantSession { session: session.clone(), ttl_ms }).await.map(drop)
+    }
+
+    /// Returns whether the session still exists.
+    pub async fn renew_session(self, id: u64) -> Result<bool, Error> {
+        if self.0.writable_keys().is_some() {
+            self.0.check_leases([id].into()).await?;
+        }
+        match self.write(|| KeyspaceWrite::Renew { ids: vec![id] }).await?.1 {
+            Outcome::Leases { leases, .. } => Ok(leases.iter().any(|lease| lease.exists())),
+            _ => Err(wrong_outcome()),
+        }
+    }
+
+    /// Ends a session if it exists, and returns when it has no keys left.
+    pub async fn destroy_session(self, id: u64) -> Result<(), Error> {
+        loop {
+            match self.write(|| self.0.revocation(id)).await {
+                Ok((_, Outcome::Unfinished)) => {}
+                Err(error) if Refusal::of(&error) != Some(Refusal::LeaseNotFound) => return Err(error),
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Returns a session, and the index of all sessions.
+    pub async fn session(self, mode: ReadMode, id: u64) -> Result<(Option<LockSession>, u64), Error> {
+        match self.0.read_unreserved(mode, KeyspaceRead::Session { id }, self.0.call.left_ms()).await?.1 {
+            Outcome::Sessions { mut sessions, index, .. } => Ok((sessions.pop(), index)),
+            _ => Err(wrong_outcome()),
+        }
+    }
+
+    /// Returns the wanted sessions, and the index of all sessions when the read began.
+    pub async fn sessions(
+        self,
+        mode: ReadMode,
+        is_wanted: impl Fn(&LockSession) -> bool,
+    ) -> Result<(Vec<LockSession>, u64), Error> {
+        let mut outcome = self.0.read(mode, KeyspaceRead::Sessions { from: 0 }).await?.1;
+        let mut wanted = Vec::new();
+        let mut first_index = None;
+        let mut bytes = 0;
+        loop {
+            let Outcome::Sessions { sessions, next, index } = outcome else { return Err(wrong_outcome()) };
+            let index = *first_index.get_or_insert(index);
+            for session in sessions.into_iter().filter(&is_wanted) {
+                bytes += size_of::<LockSession>() + session.description.len();
+                wanted.push(session);
+            }
+            let Some(from) = next else { return Ok((wanted, index)) };
+            self.0.cover(bytes)?;
+            outcome = self.0.read_unreserved(mode, KeyspaceRead::Sessions { from }, self.0.call.left_ms()).await?.1;
+        }
+    }
+}

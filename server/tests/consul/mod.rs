@@ -1,0 +1,85 @@
+//! Consul's API. `.ci/scenarios/consul_comparison.py` compares its replies with those of a real Consul.
+
+mod blocking;
+mod moves;
+mod permissions;
+
+use serde_json::Value;
+
+use crate::support::command_line::{CommandResult, Home};
+use crate::support::http::{Answer, Client};
+use crate::support::processes::Cluster;
+
+struct Site {
+    cluster: Cluster,
+    home: Home,
+}
+
+impl Site {
+    fn start() -> Site {
+        Site { cluster: Cluster::start_single(), home: Home::new() }
+    }
+
+    fn run(&self, line: &str) -> CommandResult {
+        self.home.drey(&format!("--server {} --timeout 30s --output json {line}", self.cluster.address(0)))
+    }
+
+    fn connect(&self) -> Client {
+        Client::connect_to(self.cluster.address(0).parse().unwrap())
+    }
+
+    fn call(&self, line: &str, body: &str) -> Answer {
+        self.connect().request(line, "", body)
+    }
+
+    #[track_caller]
+    fn write(&self, line: &str, body: &str) {
+        assert_eq!(self.call(line, body).text(), "true", "{line}");
+    }
+
+    #[track_caller]
+    fn key(&self, key: &str) -> Value {
+        self.call(&format!("GET /v1/kv/{key}"), "").json(200)[0].clone()
+    }
+
+    fn session(&self, body: &str) -> String {
+        self.call("PUT /v1/session/create", body).json(200)["ID"].as_str().unwrap().to_owned()
+    }
+}
+
+#[test]
+fn no_unserved_call_looks_like_an_empty_result() {
+    let site = Site::start();
+    site.run("create consul").done();
+    let refused = site.call("GET /v1/kv/a", "");
+    assert!(refused.status == 500 && refused.text().contains("drey history consul --keep"), "{}", refused.text());
+    site.run("history consul --keep 1h").done();
+    for (line, status) in [
+        ("GET /v1/catalog/services", 501),
+        ("GET /v1/health/service/web", 501),
+        ("PUT /v1/agent/service/register", 501),
+        ("GET /v1/session/other", 501),
+        ("PUT /v1/kv/a?dc=dc2", 500),
+        ("PUT /v1/kv/a?ns=other", 400),
+        ("PUT /v1/kv/a?partition=other", 400),
+        ("GET /v1/kv/a?dc=dc1&ns=default", 404),
+    ] {
+        assert_eq!(site.call(line, "").status, status, "{line}");
+    }
+}
+
+#[test]
+fn a_lock_outlasts_the_puts_of_other_protocols_and_its_delay_a_restart() {
+    let mut site = Site::start();
+    let [first, second] = [(); 2].map(|()| site.session(r#"{"LockDelay": "60s"}"#));
+    site.write(&format!("PUT /v1/kv/lock?acquire={first}&flags=7"), "a");
+    site.run("put consul lock b").done();
+    assert!(site.key("lock")["Session"] == first && site.key("lock")["Flags"] == 7);
+    assert_eq!(site.run("get consul lock").done().json()["ttl_ms"], Value::Null);
+    site.write(&format!("PUT /v1/session/destroy/{first}"), "");
+    site.cluster.kill(0);
+    site.cluster.start_node(0);
+    assert_eq!(site.run("get consul lock").done().json()["value"], "b");
+    assert_eq!(site.call(&format!("PUT /v1/kv/lock?acquire={second}"), "").text(), "false");
+    assert_eq!(site.key("lock")["Session"], Value::Null);
+}
