@@ -165,7 +165,7 @@ def move(cluster, real, own):
     for number in range(2_500):
         real.send("PUT", f"kv/many/{number}?flags={2**64 - 1 - number}", str(number) * (number % 300))
     before = export(CONSUL)
-    cluster.drey("drop consul --yes")
+    cluster.drey("drop consul")
     cluster.drey(f"import consul://{CONSUL}")
     check(export(cluster.addresses[0]) == before, "after an import, `consul kv export` prints the same for both")
     real.send("DELETE", "kv/?recurse")

@@ -185,7 +185,7 @@ def revert(user, node):
     check(values(node, "setup") == before, "a revert shows its changes first, and does not empty a protected bucket")
     put(node, "setup/keys/contested", b"theirs")
     user.press("Revert 5 keys", user.dialog())
-    expect(user.dialog()).to_contain_text("Somebody has changed 1 key meanwhile, such as contested")
+    expect(user.dialog()).to_contain_text("Somebody has changed or locked 1 key meanwhile, such as contested")
     user.press("Close", user.dialog())
     expected = {"changed": "good", "contested": "theirs", "deleted": "good", "same": "good"}
     expected["secret"] = {"base64": base64.b64encode(secret(b"hunter1")).decode()}

@@ -6,6 +6,8 @@ Usage: .ci/python tests/compat/save.py DIRECTORY [PROGRAM]
 
 import argparse
 import base64
+import contextlib
+import http.client
 import json
 import pathlib
 import subprocess
@@ -123,6 +125,9 @@ def write(scene, service):
     if if_there(lambda: service.kv.Load(messages.LoadRequest(bucket="fruits"))):
         scene.expected["elements"] = write_collections(scene)
         scene.expected["replies"] = write_functions(scene) | write_access(scene, service)
+    # This call exists since format 18.
+    if if_there(lambda: service.buckets.PutWithFlags(messages.PutWithFlagsRequest(bucket="consul"))):
+        scene.expected["consul"] = write_locks(scene)
     wait_for(lambda: all(service.get(bucket, b"brief") is None for bucket in BUCKETS), "a time to live ends")
 
 
@@ -181,6 +186,20 @@ def write_access(scene: Scene, service: Service) -> dict[str, str]:
     return {"AUTH narrow password": "+OK", "ACL DRYRUN narrow GET key-10": "+OK",
             "ACL DRYRUN narrow GET key-2": "User narrow has no permissions to access the 'key-2' key",
             "CONFIG GET maxmemory-policy": "maxmemory-policy volatile-ttl"}
+
+
+def write_locks(scene: Scene) -> dict[str, list[dict[str, object]]]:
+    """Writes flags, sessions, locks and a lock delay through Consul's API. Returns paths with their replies."""
+    def call(method: str, path: str, body: str = "") -> bytes:
+        with contextlib.closing(http.client.HTTPConnection(scene.address)) as connection:
+            connection.request(method, f"/v1/{path}", body)
+            return connection.getresponse().read()
+
+    for number, behavior in enumerate(["delete", "release", "release"]):
+        session = json.loads(call("PUT", "session/create", json.dumps({"Name": "saved", "Behavior": behavior})))["ID"]
+        call("PUT", f"kv/lock-{number}?acquire={session}&flags={2**64 - 1}", behavior)
+    call("PUT", f"session/destroy/{session}")
+    return {path: json.loads(call("GET", path)) for path in ("kv/?recurse", "session/list")}
 
 
 def write_history(service: Service) -> dict:

@@ -282,6 +282,9 @@ impl<'a> Applier<'a> {
         version: Version,
     ) -> Result<(), StoreError> {
         let lineage = if target.has_history {
+            if let Some(record) = self.without_default_ttl(target, &store_key, new)? {
+                return self.change(target, store_key, old_expiry_ms, NewValue::Put(&record), version);
+            }
             self.record_change(target, &store_key, new, version)?
         } else {
             self.note_change(target, &store_key, new, version)?;

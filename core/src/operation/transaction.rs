@@ -212,6 +212,9 @@ impl Transaction {
                 Some(key) => BatchOp::Delete { key: Key::unchecked(key.clone()) },
                 None => BatchOp::DeleteRange { range: range.clone(), return_keys: false },
             }),
+            TransactionOp::Guarded(op) if op.is_small_release() => {
+                ops.push(BatchOp::Expire { key: op.key.clone(), ttl_ms: None })
+            }
             TransactionOp::Guarded(GuardedOp { key, action, .. }) => match action {
                 Action::Put { value, .. } => {
                     ops.push(BatchOp::Put { key: key.clone(), value: value.clone(), ttl_ms: None })

@@ -17,8 +17,8 @@ impl Bucket {
     }
 
     #[doc(hidden)]
-    pub async fn scan_flags(&self, start: Bytes) -> Result<ScanFlagsResponse, Error> {
-        let request = ScanFlagsRequest { bucket: self.name().to_owned(), start };
+    pub async fn scan_flags(&self, start: Bytes, end: Option<Bytes>) -> Result<ScanFlagsResponse, Error> {
+        let request = ScanFlagsRequest { bucket: self.name().to_owned(), start, end };
         let scan = |mut stubs: Stubs, request| async move { stubs.buckets.scan_flags(request).await };
         self.client.call(Kind::Read, Some(self.name()), request, scan).await
     }

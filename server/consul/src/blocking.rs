@@ -36,7 +36,12 @@ pub(crate) async fn read(selection: &Selection<'_>) -> Result<State, Error> {
     drop(state);
     request.keyspace.release_reply();
     // No key is newer than the client's index, so only deletions can have happened since.
-    let is_current = last_change.is_some() || known == version || selection.count_at(known).await == Some(count);
+    let is_current = last_change.is_some()
+        || known == version
+        || match request.keyspace.last_change(mode, selection.ranges.clone(), known, version).await? {
+            Some(last) => last == known,
+            None => selection.count_at(known).await == Some(count),
+        };
     request.keyspace.release_reply();
     let has_changed = !is_current || wait(selection, version, until).await?;
     let mut state = selection.read(mode).await?;
@@ -56,6 +61,11 @@ async fn wait(selection: &Selection<'_>, version: Version, until: Instant) -> Re
     }
     let changed = async {
         match changes.next().await {
+            // A stale read still works then. Its client must not spin.
+            Some(Err(error)) if matches!(error.plain(), Error::NoLeader | Error::NotReady(_)) => {
+                runtime::sleep(CHECK_INTERVAL).await;
+                Ok(false)
+            }
             Some(outcome) => outcome.map(|()| true),
             None => future::pending().await,
         }

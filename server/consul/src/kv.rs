@@ -10,6 +10,7 @@ use crate::blocking;
 use crate::reads::{Selection, Shape};
 use crate::request::Request;
 use crate::response::{Entry, Failure, Served, text};
+use crate::sessions::check_owners;
 use crate::verbs::{Arguments, Verb};
 
 fn key_of(request: &Request) -> Served<Bytes> {
@@ -90,7 +91,9 @@ pub(crate) async fn delete(request: &Request<'_>) -> Served {
 }
 
 async fn write(request: &Request<'_>, verb: Verb, arguments: Arguments) -> Served {
-    let branch = request.keyspace.apply(vec![TransactionOp::Guarded(verb.op(&arguments)?)]).await?;
+    let ops = vec![TransactionOp::Guarded(verb.op(&arguments)?)];
+    check_owners(request, &ops).await?;
+    let branch = request.keyspace.apply(ops).await?;
     match branch.results[..] {
         [TransactionResult::Guarded { unmet: Some(unmet @ Unmet::NoSession), .. }] => {
             Err(Failure::internal(verb.explain(&arguments, None, unmet)))

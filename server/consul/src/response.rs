@@ -182,7 +182,7 @@ impl Serialize for Entry {
             key: String::from_utf8_lossy(&entry.key),
             flags: attributes.flags,
             value: &entry.value,
-            session: session_id::format(*lease),
+            session: if attributes.lock.is_some() { session_id::format(*lease) } else { String::new() },
             create_index: created.0,
             modify_index: entry.version.0,
         };

@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
-use drey_core::internal::locks::{Behavior, LOCK_DELAY_MS_MAX, LockSession};
+use drey_core::internal::locks::{Action, Behavior, LOCK_DELAY_MS_MAX, LockSession, Locking};
 use drey_core::limits::LEASE_MS_MAX;
-use drey_core::operation::ReadMode;
+use drey_core::operation::{ReadMode, TransactionOp};
 use drey_core::system::Permission;
 use drey_io::runtime;
 use drey_service::Backend;
@@ -163,6 +163,19 @@ async fn find(request: &Request<'_>, mode: ReadMode, id: u64) -> Served<(Option<
         request.call().require(Permission::Read, request.keyspace.0.name, "session")?;
     }
     Ok((session, index))
+}
+
+/// Fails if an operation acquires a lock for the session of another tenant.
+pub(crate) async fn check_owners(request: &Request<'_>, ops: &[TransactionOp]) -> Served<()> {
+    for op in ops {
+        if let TransactionOp::Guarded(op) = op
+            && let Action::Put { locking: Locking::Acquire(id), .. } = op.action
+            && tenant(request).is_some()
+        {
+            Box::pin(find(request, ReadMode::Linearizable, id)).await?;
+        }
+    }
+    Ok(())
 }
 
 pub(crate) async fn destroy(request: &Request<'_>) -> Served {

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use crate::go::Object;
 use crate::request::{Request, check_default};
 use crate::response::{Entry, Failure, Served};
+use crate::sessions::check_owners;
 use crate::verbs::{Arguments, Verb};
 
 /// The most operations of a transaction, as in Consul since 1.14.
@@ -198,6 +199,7 @@ async fn evaluate(request: &Request<'_>, ops: &[Op], is_write: bool) -> Served<R
         return Ok(Err(errors));
     }
     let (places, translated): (Vec<_>, Vec<_>) = translated.into_iter().unzip();
+    check_owners(request, &translated).await?;
     let results =
         if is_write { request.keyspace.apply(translated).await?.results } else { read(request, &translated).await? };
     let mut entries = Vec::new();

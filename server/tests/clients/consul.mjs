@@ -11,7 +11,8 @@ const key = "npm/a b/é";
 await consul.kv.del({ key: "npm/", recurse: true });
 assert.equal(await consul.kv.get(key), undefined);
 assert.equal(await consul.kv.set({ key, value: "1", flags: 7, cas: 0 }), true);
-assert.ok(!(await consul.kv.set({ key, value: "2", cas: 0 })));
+// The package returns this for a reply of `false`.
+assert.equal(await consul.kv.set({ key, value: "2", cas: 0 }), undefined);
 assert.equal((await consul.kv.get(key)).Flags, 7);
 assert.equal(String(await consul.kv.get({ key, raw: true })), "1");
 assert.deepEqual(await consul.kv.keys({ key: "npm/", separator: "/" }), ["npm/a b/"]);

@@ -42,3 +42,13 @@ fn neither_a_compaction_nor_a_foreign_index_hides_a_deletion() {
         assert!(answer.text() == r#"["app/b"]"# && index(&answer) > known, "{given}");
     }
 }
+
+#[test]
+fn a_key_that_came_and_went_ends_a_query() {
+    let site = Site::start();
+    site.write("PUT /v1/kv/other", "");
+    let known = index(&site.call("GET /v1/kv/brief", ""));
+    site.write("PUT /v1/kv/brief", "");
+    site.write("DELETE /v1/kv/brief", "");
+    assert!(index(&site.call(&format!("GET /v1/kv/brief?index={known}"), "")) > known);
+}

@@ -83,3 +83,24 @@ fn a_lock_outlasts_the_puts_of_other_protocols_and_its_delay_a_restart() {
     assert_eq!(site.call(&format!("PUT /v1/kv/lock?acquire={second}"), "").text(), "false");
     assert_eq!(site.key("lock")["Session"], Value::Null);
 }
+
+#[test]
+fn a_lock_outlasts_reverts_default_ttls_and_evictions_and_is_released_in_a_full_bucket() {
+    let site = Site::start();
+    let session = site.session("");
+    site.write("PUT /v1/kv/state", "good");
+    let version = site.key("state")["ModifyIndex"].clone();
+    site.write(&format!("PUT /v1/kv/lock?acquire={session}"), "");
+    site.write("PUT /v1/kv/state", "bad");
+    site.run(&format!("revert consul --to {version} --yes")).failed(3, &["`lock`", "locked"]);
+    assert_eq!(site.key("state")["Value"], "Z29vZA==");
+    site.run("update consul --ttl 1h").done();
+    site.run("put consul lock a").done();
+    assert_eq!(site.run("get consul lock").done().json()["ttl_ms"], Value::Null);
+    site.run("put consul lock b --ttl 1h").done();
+    let version = site.run("put consul page c --ttl 2h").done().json()["version"].clone();
+    site.run("update consul --max-bytes 1 --evict").done();
+    assert_eq!(site.call(&format!("GET /v1/kv/page?index={version}"), "").status, 404);
+    assert_eq!(site.call("PUT /v1/kv/more", "").status, 500);
+    site.write(&format!("PUT /v1/kv/lock?release={session}"), "done");
+}

@@ -41,6 +41,9 @@ struct Expected {
     /// Commands of Redis for that bucket, with their replies.
     #[serde(default)]
     replies: BTreeMap<String, String>,
+    /// Paths of Consul's API, with their replies.
+    #[serde(default)]
+    consul: BTreeMap<String, serde_json::Value>,
     /// The session and the sequence number of the last write to each bucket's counter.
     sessions: BTreeMap<String, (u64, u64)>,
     /// The administrator's token, if the cluster has tokens.
@@ -72,6 +75,19 @@ fn check_elements(cluster: &Cluster, expected: &Expected, token: Option<&String>
         let mut get = command(cluster.address(0), ["get", "fruits", key]);
         get.envs(token.map(|token| ("DREY_TOKEN", token)));
         assert_eq!(finish(get.spawn().unwrap()).done().text(), printed);
+    }
+    // A restore gives the keys new versions.
+    let comparable = |mut list: serde_json::Value| {
+        list.as_array_mut().unwrap().iter_mut().for_each(|item| drop(item["ModifyIndex"].take()));
+        list
+    };
+    for (path, reply) in &expected.consul {
+        let header = token.map(|token| format!("x-consul-token: {token}\r\n")).unwrap_or_default();
+        let mut http = crate::support::http::Client::connect_to(cluster.address(0).parse().unwrap());
+        assert_eq!(
+            comparable(http.request(&format!("GET /v1/{path}"), &header, "").json(200)),
+            comparable(reply.clone())
+        );
     }
     for (command, reply) in &expected.replies {
         let mut redis = Redis(BufReader::new(TcpStream::connect(cluster.address(0)).unwrap()));

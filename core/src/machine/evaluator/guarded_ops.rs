@@ -58,7 +58,7 @@ impl Applier<'_> {
     fn apply_action(
         &mut self,
         running: &mut Running,
-        GuardedOp { key, action, .. }: &GuardedOp,
+        op @ GuardedOp { key, action, .. }: &GuardedOp,
         entry: &mut Option<KeyValue>,
         old_expiry_ms: Option<u64>,
     ) -> Result<Option<Unmet>, Failure> {
@@ -96,7 +96,9 @@ impl Applier<'_> {
             return Ok(None);
         }
         let Wanted { value, lease, attributes } = wanted;
-        self.check_room(&mut running.batch, value.len())?;
+        if !op.is_small_release() {
+            self.check_room(&mut running.batch, value.len())?;
+        }
         let record = ValueRecord::plain(version, expiry_ms, value);
         self.change(
             target,

@@ -173,11 +173,7 @@ impl Applier<'_> {
         let lineage = match new {
             NewValue::Whole(_, lease, &attributes) => Lineage { attributes, ..before.next(lease) },
             // A lock is advisory: a put of another protocol does not take it from its holder.
-            NewValue::Put(record) | NewValue::Leased(record, 0)
-                if before.attributes.lock.is_some() && record.expiry_ms.is_none() =>
-            {
-                before.next(before.lease)
-            }
+            NewValue::Put(_) | NewValue::Leased(_, 0) if before.attributes.lock.is_some() => before.next(before.lease),
             NewValue::Leased(_, lease) => before.next(lease),
             // A restore writes each key once more, which must not make it permanent.
             NewValue::Put(_) if before.lease != 0 && is_unfinished(target.name) => before.next(before.lease),

@@ -85,7 +85,11 @@ impl Applier<'_> {
         if !session.is_valid() || past.lease_record(session.id)?.is_none() {
             return Err(Error::invalid("the session is not possible").into());
         }
+        let missing = session.index.saturating_sub(past.history.session_index());
         self.put_record(past.lease_keys().session(session.id), Some(session.to_bytes()));
+        // A restored keyspace has not counted the sessions that had ended.
+        let keyspace = self.keyspace_mut(name);
+        keyspace.granted = keyspace.granted.saturating_add(missing);
         Ok(())
     }
 
@@ -108,6 +112,28 @@ impl Applier<'_> {
         self.move_between_leases(name, key, former, delay.lease);
         self.put_record(self.past(name)?.lease_keys().lock_delay(key), Some(delay.to_bytes()));
         Ok(())
+    }
+
+    pub(in crate::machine) fn is_locked(&self, target: &TargetBucket, key: &[u8]) -> Result<bool, StoreError> {
+        Ok(target.has_history
+            && self.current(target).get(key)?.is_some_and(|it| it.header.lineage.attributes.lock.is_some()))
+    }
+
+    /// Returns another record for a put that would give the bucket's default time to live to a locked key.
+    pub(in crate::machine) fn without_default_ttl(
+        &self,
+        target: &TargetBucket,
+        store_key: &[u8],
+        new: NewValue,
+    ) -> Result<Option<ValueRecord>, StoreError> {
+        match new {
+            NewValue::Put(record @ ValueRecord { has_client_ttl: Some(false), .. }) | NewValue::Leased(record, 0)
+                if record.expiry_ms.is_some() && self.is_locked(target, &store_key[target.data.len()..])? =>
+            {
+                Ok(Some(ValueRecord { expiry_ms: None, ..record.clone() }))
+            }
+            _ => Ok(None),
+        }
     }
 
     /// Writes a key again, without its lock.

@@ -133,8 +133,9 @@ impl Applier<'_> {
             let store_key = target.data.key(&key);
             let record = self.find_value(&store_key)?;
             read_bytes += record.as_ref().map_or(0, |record| record.value.len() as u64);
-            // The key of a lease has no expiry time of its own.
+            // The key of a lease has no expiry time of its own, unless a session has locked it.
             match record {
+                Some(_) if self.is_locked(target, &key)? => {}
                 Some(record) if record.expiry_ms == Some(expiry_ms) => {
                     self.change(target, store_key, Some(expiry_ms), NewValue::Delete, version)?;
                     self.machine.meta.version = group_version;

@@ -15,6 +15,8 @@ pub const SESSIONS_MAX: u64 = 100_000;
 pub const DESCRIPTION_BYTES_MAX: usize = 8 << 10;
 /// The longest lock delay, as in Consul.
 pub const LOCK_DELAY_MS_MAX: u64 = 60_000;
+/// The largest value with which a lock can be released in a full bucket.
+const RELEASED_BYTES_MAX: usize = 4 << 10;
 
 /// The metadata that a key has only through Consul's API. Other puts keep it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -141,6 +143,13 @@ impl Guard {
             Guard::MissingOr(version) => found.is_none_or(|found| found.entry.version == version),
             Guard::HeldBy(id) => found.is_some_and(|found| found.lease == id),
         }
+    }
+}
+
+impl GuardedOp {
+    /// Returns whether a full bucket takes it although it is a put. Each lock is released only once.
+    pub(crate) fn is_small_release(&self) -> bool {
+        matches!((self.guard, &self.action), (Guard::HeldBy(1..), Action::Put { value, locking: Locking::Release, .. }) if value.len() <= RELEASED_BYTES_MAX)
     }
 }
 

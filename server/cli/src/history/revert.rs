@@ -98,8 +98,11 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
     let text = format!("reverted to version {to_version}: {}; --to {from_version} undoes this", writer.written);
     summary.print(&mut context.output, &text)?;
     let Some((key, count)) = writer.conflicts else { return Ok(()) };
-    let why =
-        format!("somebody has changed {} meanwhile, such as `{}`", format_quantity(count, "key"), printable(&key));
+    let why = format!(
+        "somebody has changed or locked {} meanwhile, such as `{}`",
+        format_quantity(count, "key"),
+        printable(&key)
+    );
     let next = context.suggest(&format!("diff {word} --since {to_version}"));
     Err(Failure::new(Exit::ConditionFailed, "some keys were not reverted", why, next))
 }

@@ -104,6 +104,12 @@ impl Fields<'_> {
             }
             key => bytes_of(key, text)?,
         };
+        if dialect == Dialect::Consul && String::from_utf8_lossy(&key).contains(char::REPLACEMENT_CHARACTER) {
+            notes.count(
+                "keys with U+FFFD, which Consul writes for bytes that are not UTF-8, so that keys can coincide",
+                1,
+            );
+        }
         if dialect == Dialect::Etcd && value.is_none() {
             notes.count("keys with an empty value, as all have after --keys-only", 1);
         }

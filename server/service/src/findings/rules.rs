@@ -59,6 +59,8 @@ const PERIOD_MS_MIN: u64 = 5_000;
 const DURATIONS_MIN: u64 = 5;
 /// A sync that takes this long hangs.
 const HANGS_MS: u64 = 5_000;
+/// A full bucket that has evicted nothing for this long refuses writes.
+const EVICTED_WITHIN_MS: u64 = 5_000;
 /// Any disk or link carries this much. The time that it needs for its data is no sign of a fault.
 const BYTES_PER_S_MIN: u64 = 10 << 20;
 /// A member lags if it lacks writes of this age.
@@ -246,10 +248,17 @@ fn lagging_members(samples: &Samples) -> Vec<Finding> {
     found
 }
 
-fn buckets_near_quota(Samples { latest, .. }: &Samples) -> Vec<Finding> {
+fn buckets_near_quota(samples: &Samples) -> Vec<Finding> {
+    let latest = &samples.latest;
     let near = latest.buckets.iter().filter_map(|(bucket, _)| {
         // A bucket that evicts stays near its maximum by design.
         let evicts = latest.policies.get(&bucket.name).is_some_and(|policy| policy.evicts);
+        let evicted = |sample: &Sample| sample.policies.get(&bucket.name).map(|policy| policy.evicted_keys);
+        if evicts
+            && samples.older_than(EVICTED_WITHIN_MS).next().is_none_or(|earlier| evicted(earlier) != evicted(latest))
+        {
+            return None;
+        }
         let max_bytes =
             bucket.max_bytes.filter(|&max| bucket.bytes_estimate >= if evicts { max } else { max - max / 10 })?;
         let name = bucket.name.as_str();

@@ -125,7 +125,7 @@ impl Samples {
         let mut former = std::mem::replace(&mut self.latest, sample);
         former.buckets = Vec::new();
         former.imports.clear();
-        former.policies.clear();
+        former.policies.retain(|_, policy| policy.evicts);
         former.other_certificates = Default::default();
         former.ending_tokens = Vec::new();
         // The first one replaces the default.

@@ -108,7 +108,10 @@ impl Keyspace<'_> {
         let bytes_max = (bytes_max as u64).min(self.call.client().budgets().memory.reply_bytes()) as usize;
         if bytes > bytes_max {
             limit.refuse();
-            return Err(Error::invalid(format!("the response has more than {} MiB: use a limit", bytes_max >> 20)));
+            return Err(Error::invalid(format!(
+                "the response has more than {} MiB: use a limit, or a longer prefix",
+                bytes_max >> 20
+            )));
         }
         let mut reserved = self.call.reply.take();
         let covered = self.call.client().cover_assembled(bytes + PAGE_BYTES, &mut reserved);

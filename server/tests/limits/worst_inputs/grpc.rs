@@ -369,7 +369,7 @@ fn buckets() -> Vec<Input> {
         .refused("at most"),
         call("Buckets/ScanFlags", "a large bucket", |target| ScanFlagsRequest {
             bucket: target.history_bucket(),
-            start: Bytes::new(),
+            ..Default::default()
         }),
         // The node then counts the bucket in the background, which would be charged to a later row.
         call("Buckets/Update", "a quota for a large bucket", |target| UpdateBucketRequest {

@@ -55,8 +55,8 @@ pub(super) async fn download(args: &SourceArgs, (url, has_tls): (&str, bool)) ->
     if url.contains(['?', '#']) || args.database.is_some() {
         return Err(Failure::usage("cannot read from this URL", "it takes no parameters and no database", USAGE));
     }
-    let (login, place) = url.rsplit_once('@').unwrap_or(("", url));
-    let (host, prefix) = place.split_once('/').unwrap_or((place, ""));
+    let (authority, prefix) = url.split_once('/').unwrap_or((url, ""));
+    let (login, host) = authority.rsplit_once('@').unwrap_or(("", authority));
     let default_port = if has_tls { 8501 } else { 8500 };
     let address = match host {
         "" => format!("127.0.0.1:{default_port}"),
@@ -80,7 +80,7 @@ pub(super) async fn download(args: &SourceArgs, (url, has_tls): (&str, bool)) ->
         )
     })?;
     let mut args = args.clone();
-    args.file = "-".into();
+    args.file = format!("consul://{address}").into();
     args.bucket.get_or_insert_with(|| DEFAULT_BUCKET.to_owned());
     Ok(Download { args, pipe: Pipe { start: Vec::new(), rest: file }, prefix, notes })
 }
@@ -137,12 +137,12 @@ async fn save(response: Response<Incoming>) -> Outcome<(File, Vec<String>)> {
         return Err(format!("the reply is {}, without a list of keys{quoted}", head.status).into());
     }
     file.rewind()?;
-    let note = if head.status == StatusCode::NOT_FOUND {
-        Some("Consul shows no keys there; if it has ACLs, set CONSUL_HTTP_TOKEN")
-    } else {
-        let is_filtered = head.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true");
-        is_filtered.then_some("Consul has left out the keys that this token may not read")
-    };
+    // Without a token, that is also the reply of a Consul that has keys.
+    if head.status == StatusCode::NOT_FOUND {
+        return Err("it shows no keys there; if it has ACLs, set CONSUL_HTTP_TOKEN".into());
+    }
+    let is_filtered = head.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true");
+    let note = is_filtered.then_some("Consul has left out the keys that this token may not read");
     Ok((file, Vec::from_iter(note.map(str::to_owned))))
 }
 

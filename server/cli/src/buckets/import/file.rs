@@ -88,7 +88,7 @@ impl<'a> Input<'a> {
     }
 
     fn is_resumable(&self) -> bool {
-        self.can_be_read_twice() && self.args.file.as_os_str() != "-"
+        self.can_be_read_twice() && self.args.file.as_os_str() != "-" && super::consul::url(self.args).is_none()
     }
 
     /// Returns the rows, from the first one.
@@ -140,6 +140,9 @@ impl<'a> Input<'a> {
             format!("drey{} {verb} {}", self.connection, self.args.typed_with(&format!("{dry_run}{options}")))
         };
         let next = match error.advice.as_deref() {
+            _ if super::consul::url(self.args).is_some() => {
+                "consul kv get -keys -separator= lists the keys: mend that one, or name a prefix".to_owned()
+            }
             Some(options) if options.starts_with("--") => with(options),
             Some(advice) => advice.to_owned(),
             None if error.line.is_some() => with("").trim_end().to_owned() + ", when that line is mended",

@@ -136,7 +136,7 @@ async function write(selection, { remaining, empties }, onProgress) {
   }
   const sentences = [`Reverted ${counted(writer.written, "key")} to version ${to}. ${undo}`];
   if (writer.conflicts === 0) return { title: "Reverted", sentences };
-  const changed = `Somebody has changed ${counted(writer.conflicts, "key")} meanwhile, such as `;
+  const changed = `Somebody has changed or locked ${counted(writer.conflicts, "key")} meanwhile, such as `;
   sentences.push([changed, h("code", {}, nameOf(writer.firstConflict)), ". These changes were kept."]);
   return { title: "Some keys were not reverted", sentences };
 }

@@ -53,7 +53,7 @@ pub async fn put_with_flags(call: &Call, request: PutWithFlagsRequest) -> Result
 /// `Buckets.ScanFlags`.
 pub async fn scan_flags(call: &Call, request: ScanFlagsRequest) -> Result<ScanFlagsResponse, Error> {
     let name = BucketName::new(request.bucket)?;
-    let query = without_values(KeyRange::new(Some(request.start), None)?, None);
+    let query = without_values(KeyRange::new(Some(request.start), request.end)?, None);
     let (_, found) = ConsulKeyspace::open(call, &name).await?.0.page(Linearizable, query).await?;
     let flagged = found.entries.into_iter().filter(|found| found.attributes.flags != 0);
     let entries =
@@ -61,23 +61,28 @@ pub async fn scan_flags(call: &Call, request: ScanFlagsRequest) -> Result<ScanFl
     Ok(ScanFlagsResponse { entries: entries.collect(), next: found.rest.and_then(|rest| rest.start) })
 }
 
-/// Makes a [`Write::Txn`], and then gives the keys that it has put the flags which they had at a version.
-pub async fn write_with_former_flags(call: &Call, command: Command, at: Version) -> Result<Reply, Error> {
+/// Makes a [`Write::Txn`], and then gives the keys that it has put the flags which they had at a version. Its
+/// comparisons fail if it would change a locked key, whose lock could then get a second holder.
+pub async fn write_with_former_flags(call: &Call, mut command: Command, at: Version) -> Result<Reply, Error> {
     let name = command.bucket.clone();
     // The request keeps its memory for its own write, and then that of its reply.
     let part = call.new_part(call.left_ms());
-    let (Write::Txn { success, .. }, true) = (&command.write, ConsulKeyspace::is_supported(call)) else {
+    let (Write::Txn { compare, success, .. }, true) = (&mut command.write, ConsulKeyspace::is_supported(call)) else {
         return kv::write(call, command).await;
     };
     let keyspace = ConsulKeyspace::open(&part, &name).await?;
     check_count(success.len())?;
-    let keys: Vec<_> =
-        success.iter().filter_map(|op| if let BatchOp::Put { key, .. } = op { Some(key) } else { None }).collect();
+    let keys: Vec<_> = success
+        .iter()
+        .filter_map(|op| if let BatchOp::Put { key, .. } | BatchOp::Delete { key } = op { Some(key) } else { None })
+        .collect();
     let both = |key: &&Key| [Some(at), None].map(|at| without_values(KeyRange::of_key(key.as_bytes().clone()), at));
     let flags_of = |found: &Found| found.entries.first().map_or(0, |found| found.attributes.flags);
     let (_, found) = keyspace.query_all(Linearizable, keys.iter().flat_map(both).collect()).await?;
     let pairs = keys.iter().zip(found.chunks(2)).filter(|(_, pair)| flags_of(&pair[0]) != flags_of(&pair[1]));
     let differing: Vec<_> = pairs.map(|(key, pair)| (Key::clone(key), flags_of(&pair[0]))).collect();
+    let is_locked = |pair: &[Found]| pair[1].entries.iter().any(|found| found.attributes.lock.is_some());
+    compare.extend(found.chunks(2).position(is_locked).map(|at| (keys[at].clone(), Condition::Exists(false))));
     drop(found);
     keyspace.release_reply();
     let reply = kv::write(call, command).await?;

@@ -65,14 +65,16 @@ impl fmt::Display for Difference {
 struct Flags {
     page: Vec<FlaggedEntry>,
     next: Option<Bytes>,
+    end: Option<Bytes>,
 }
 
 impl Flags {
     /// The keys must come in order.
     async fn of(&mut self, bucket: &drey_client::Bucket, key: &Bytes) -> Result<u64, Error> {
         while let Some(start) = self.next.take_if(|next| *next <= *key) {
-            let page = bucket.scan_flags(start).await?;
-            *self = Flags { page: page.entries, next: page.next };
+            let page = bucket.scan_flags(start, self.end.clone()).await?;
+            self.page = page.entries;
+            self.next = page.next;
         }
         Ok(self.page.binary_search_by(|entry| entry.key.cmp(key)).map_or(0, |at| self.page[at].flags))
     }
@@ -168,7 +170,11 @@ impl Comparison {
             Ok(chunks) => (Digester::default(), chunks),
             Err(error) => return Ok(Err(error)),
         };
-        let mut flags = Flags { page: Vec::new(), next: self.has_flags.then(|| self.prefix.clone()) };
+        let mut flags = Flags {
+            page: Vec::new(),
+            end: drey_core::name::after_prefix(&self.prefix),
+            next: self.has_flags.then(|| self.prefix.clone()),
+        };
         loop {
             let chunk = match chunks.next_chunk().await {
                 Ok(Some(chunk)) => chunk,
