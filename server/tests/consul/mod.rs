@@ -92,7 +92,8 @@ fn a_lock_outlasts_reverts_default_ttls_and_evictions_and_is_released_in_a_full_
     let version = site.key("state")["ModifyIndex"].clone();
     site.write(&format!("PUT /v1/kv/lock?acquire={session}"), "");
     site.write("PUT /v1/kv/state", "bad");
-    site.run(&format!("revert consul --to {version} --yes")).failed(3, &["`lock`", "locked"]);
+    let reverted = site.run(&format!("revert consul --to {version} --yes"));
+    assert!(reverted.code == Some(3) && reverted.err.contains("locked 1 key"), "{}", reverted.err);
     assert_eq!(site.key("state")["Value"], "Z29vZA==");
     site.run("update consul --ttl 1h").done();
     site.run("put consul lock a").done();

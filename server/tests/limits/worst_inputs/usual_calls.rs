@@ -115,6 +115,7 @@ fn check_commands(node: &mut MeasuredNode, client: &mut Redis) {
 fn grpc_calls_keep_their_budgets_of_allocations() {
     let mut node = MeasuredNode::start("--runtime epoll");
     check_grpc_calls(&mut node, None);
+    check_grpc_calls(&mut node, Some(&format!("Bearer {}", "x".repeat(48))));
     let mut redis = Redis(BufReader::new(TcpStream::connect(&node.address).unwrap()));
     assert_eq!(redis.request("ACL SETUSER default >root"), "+OK");
     // This is default:root.
@@ -144,6 +145,8 @@ fn check_grpc_calls(node: &mut MeasuredNode, authorization: Option<&str>) {
             }
             assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
         };
+        // HTTP/2 never indexes this header, so it is decoded each time, also by a node that ignores it.
+        let budget = budget + u64::from(authorization.is_some());
         check(node, path, budget, &mut faults, || (), || runtime.block_on(call()));
     }
     assert!(faults.is_empty(), "\n{faults}");
