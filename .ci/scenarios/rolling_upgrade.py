@@ -192,13 +192,13 @@ def wait_until(holds, what, cluster=None):
 
 def wait_until_ready(node, cluster, services):
     """Waits for the readiness probe. The earlier program has none, so it runs the commands that
-    docs/operations.md gives for that case.
+    docs/upgrading.md gives for that case.
     """
     if node.program == PROGRAM:
         return wait_until(lambda: answers(f"http://{node.address}/readyz"), f"{node.name} is ready", cluster)
     other = next(other for other in cluster.nodes if other is not node)
     until_answered(services[other.name].applied, READY_WITHIN_S, f"{other.name} answers", cluster.must_run)
-    commands = re.search(r"```sh\n(committed=.*?)```", pathlib.Path("docs/operations.md").read_text(), re.DOTALL)[1]
+    commands = re.search(r"```sh\n(committed=.*?)```", pathlib.Path("docs/upgrading.md").read_text(), re.DOTALL)[1]
     environment = {**os.environ, "EARLIER": EARLIER, "NODE": node.address, "OTHER": other.address}
     return subprocess.run(["bash", "-c", f'drey() {{ "$EARLIER" "$@"; }}\n{commands}'], env=environment,
                           capture_output=True, timeout=READY_WITHIN_S, check=True)

@@ -14,7 +14,8 @@ fn repository() -> PathBuf {
 
 /// Returns the pages for users, with their paths.
 fn pages() -> Vec<(String, String)> {
-    let docs = std::fs::read_dir(repository().join("docs")).unwrap().map(|file| file.unwrap().path());
+    let folders = ["docs", "docs/design"].map(|folder| std::fs::read_dir(repository().join(folder)).unwrap());
+    let docs = folders.into_iter().flatten().map(|file| file.unwrap().path());
     let others = ["README.md", "SECURITY.md", "deploy/README.md"].map(|path| repository().join(path));
     let pages = docs.chain(others).filter(|path| path.extension().is_some_and(|extension| extension == "md"));
     pages.map(|path| (path.display().to_string(), std::fs::read_to_string(path).unwrap())).collect()
