@@ -1,6 +1,7 @@
 """Follows docs/production.md: runs every block of the page in order.
 
-Commands that start a node run in the background. All others must succeed.
+Commands that start a node run in the background. All others must succeed. A local directory stands in for the
+shared one of the backup.
 """
 
 import os
@@ -17,6 +18,7 @@ from grpc_tools import protoc
 
 REPOSITORY = pathlib.Path.cwd()
 PAGE = REPOSITORY / "docs/production.md"
+SHARED_DIRECTORY = "/mnt/backups"
 WITHIN_S = 60
 
 nodes = []
@@ -41,9 +43,13 @@ def type_shell(block):
         nodes.append(subprocess.Popen(shlex.split(line), stdout=log, stderr=log))
     if starts:
         return wait_for_cluster()
-    done = shell(block)
-    if done.returncode:
-        fail(f"{block}{done.stdout}{done.stderr}")
+    # The first full backup takes a moment, and so does the end of the finding `no_backup`.
+    may_wait = block.startswith(("drey backup verify", "drey cluster --strict"))
+    deadline = time.monotonic() + WITHIN_S
+    while (done := shell(block)).returncode:
+        if not may_wait or time.monotonic() > deadline:
+            fail(f"{block}{done.stdout}{done.stderr}")
+        time.sleep(1)
     print(f"ok    {block.splitlines()[0]} …")
     return done.stdout
 
@@ -118,8 +124,10 @@ def main(drey):
     os.symlink(drey, "bin/drey")
     os.environ["PATH"] = f"{os.getcwd()}/bin:{os.environ['PATH']}"
     os.environ["XDG_CONFIG_HOME"] = os.getcwd()
+    pathlib.Path("backups").mkdir()
+    page = PAGE.read_text().replace(SHARED_DIRECTORY, f"{os.getcwd()}/backups")
     outputs = []
-    for language, block in re.findall(r"^```(\w+)\n(.*?)^```", PAGE.read_text(), re.DOTALL | re.MULTILINE):
+    for language, block in re.findall(r"^```(\w+)\n(.*?)^```", page, re.DOTALL | re.MULTILINE):
         match language:
             case "sh":
                 outputs.append(type_shell(block) or "")
@@ -128,11 +136,11 @@ def main(drey):
                 type_shell("drey config check drey.yaml")
             case "python":
                 outputs.append(type_python(block))
-    # The page writes a value with curl, and reads it in three ways.
-    read = "".join(outputs[-2:]).count("two apples")
-    if read != 3:
-        fail(f"redis-cli, drey and Python read the value of curl only {read} of 3 times: {outputs[-2:]}")
-    print("ok    curl writes, and redis-cli, drey and Python read it")
+    # The page writes a value with curl, and reads it in four ways.
+    read = "".join(outputs).count("two apples")
+    if read != 4:
+        fail(f"redis-cli, drey, gRPC and a Sentinel client read the value of curl only {read} of 4 times: {outputs}")
+    print("ok    curl writes, and redis-cli, drey, gRPC and a Sentinel client read it")
     check_refusals()
 
 
