@@ -143,7 +143,7 @@ def deleted_keys(user, node):
         put(node, f"notes/keys/{key}", b"new")
     request(node, "notes/keys/%3Cb%3Egone", "DELETE")
     user.go("#/data/notes")
-    user.press("Deleted keys")
+    user.press("Recover keys")
     names = user.dialog().locator("li .mono")
     expect(names).to_have_text(["<b>gone", "cleared"])
     user.dialog().get_by_role("searchbox").fill("ear")

@@ -72,6 +72,7 @@ const MODULES: &[(&str, &str)] = files! {
     "administration/members.js"
     "administration/snapshots.js"
     "administration/tokens.js"
+    "administration/policies.js"
     "administration/view.js"
     "login.js"
     "main.js"

@@ -1,4 +1,4 @@
-// The view "Administration": members, snapshots and tokens.
+// The view "Administration": members, backups, tokens, roles and quotas.
 
 import { get } from "../parts/api.js";
 import { caller } from "../parts/caller.js";
@@ -6,10 +6,13 @@ import { h, render, replace } from "../parts/dom.js";
 import { showError } from "../parts/problem.js";
 import { repeat } from "../parts/repeat.js";
 import { addNode, inviteNode, memberTable } from "./members.js";
+import { backupState, quotaTable, roleTable } from "./policies.js";
 import { snapshotTable, takeSnapshot } from "./snapshots.js";
 import { createToken, tokenTable } from "./tokens.js";
 
 const EVERY_MS = 2_000;
+/** A list of the buckets counts their keys. */
+const POLICIES_EVERY_MS = 10_000;
 
 export function open(main, signal) {
   let cluster;
@@ -23,6 +26,7 @@ export function open(main, signal) {
     );
   const container = () => h("div", { class: "wide" });
   const [members, snapshots, identities] = [container(), container(), container()];
+  const [backup, roles, quotas] = [container(), container(), container()];
   const button = (label, act) => h("button", { onclick: act }, label);
 
   const refresh = async () => {
@@ -39,6 +43,12 @@ export function open(main, signal) {
     tokens = known.tokens;
     render(snapshots, snapshotTable(kept.snapshots));
     render(identities, tokenTable(tokens));
+    render(backup, backupState(cluster.backup));
+  };
+
+  const refreshPolicies = async () => {
+    render(roles, roleTable((await get("v1/roles", { signal })).roles));
+    render(quotas, quotaTable((await get("v1/buckets", { signal })).buckets));
   };
 
   replace(
@@ -58,6 +68,7 @@ export function open(main, signal) {
       button("Add a node", () => addNode(cluster)),
     ),
     caller.is_administrator && [
+      panel("Continuous backup", backup),
       panel(
         "Snapshots of this node",
         snapshots,
@@ -68,7 +79,11 @@ export function open(main, signal) {
         identities,
         button("New token", () => createToken(tokens.length === 0)),
       ),
+      panel("Roles", roles),
+      panel("Quotas", quotas),
     ],
   );
   repeat(signal, EVERY_MS, () => refresh().catch((error) => showError(snapshots, error)));
+  if (caller.is_administrator)
+    repeat(signal, POLICIES_EVERY_MS, () => refreshPolicies().catch((error) => showError(quotas, error)));
 }

@@ -93,7 +93,7 @@ export function showBucket(main, signal, bucket, query) {
     described.history &&
     render(
       historyTools,
-      h("button", { onclick: () => findDeleted(bucket, go) }, "Deleted keys"),
+      h("button", { onclick: () => findDeleted(bucket, go) }, "Recover keys"),
       mayWrite && h("button", { onclick: revertAll }, "Revert"),
     );
   // The tree reports a bucket that cannot be read.

@@ -182,6 +182,6 @@ export async function findDeleted(bucket, open) {
   };
 
   searchMore();
-  await dialog({ title: "Deleted keys", fields: [part, list, status] });
+  await dialog({ title: "Recover deleted keys", fields: [part, list, status] });
   closed.abort();
 }

@@ -86,7 +86,9 @@ export class Tree {
   #rows(folder = this.root, depth = 1) {
     const { nodes, hasMore, limit } = this.#open.get(folder);
     const rows = nodes.flatMap((node) => {
-      const row = { ...node, id: node.folder ?? node.key, from: isPattern(this.root) ? "" : folder, depth };
+      // A key can have the name of its folder. No encoded key has a space.
+      const id = node.folder ?? (node.key === folder ? `${folder} itself` : node.key);
+      const row = { ...node, id, from: isPattern(this.root) ? "" : folder, depth };
       return node.folder && this.#open.has(node.folder) ? [row, ...this.#rows(node.folder, depth + 1)] : [row];
     });
     return hasMore ? [...rows, { id: `${folder} more`, more: folder, limit, depth }] : rows;
@@ -108,7 +110,7 @@ export class Tree {
   #row(row) {
     const { id, folder, key, more, depth, from } = row;
     const isOpen = folder && this.#open.has(folder);
-    const name = more === undefined ? printable(id.slice(from.length)) || "(the prefix itself)" : "Show more";
+    const name = more === undefined ? printable((folder ?? key).slice(from.length)) || "(the prefix itself)" : "Show more";
     return h(
       "div",
       {

@@ -23,6 +23,7 @@ const SENTENCES = {
   ],
   "connected to a peer": [() => "", connected],
   "audit: done": [({ action }) => action, (_, [{ identity, action }]) => `${identity}: ${action}`],
+  "audit: logged in": [({ identity }) => identity, (nodes, [{ identity }]) => `${identity} logged in at ${list(nodes)}`],
   "audit: failed": refusal("could not"),
   "audit: denied": refusal("may not"),
   "membership changed": [() => "", (_, lines) => `The members of ${groups(lines)} changed`],
@@ -51,11 +52,21 @@ function groups(lines) {
   return ids.length === 1 ? `group ${ids[0]}` : counted(ids.length, "group");
 }
 
+/** The fields that explain a message to users. The others are in the tooltip. */
+const EXPLANATIONS = ["evidence", "why", "reason", "error"];
+
 function plain(nodes, [fields], message) {
-  const more = Object.entries(fields)
+  const subjects = ["bucket", "group", "member", "peer"].filter((name) => name in fields);
+  const about = subjects.map((name) => `${name} ${fields[name]}`).join(", ");
+  const why = EXPLANATIONS.map((name) => fields[name]).find(Boolean);
+  const text = message.replace(/^finding: /, "").replace(/^finding has ended: /, "it is no longer true that ");
+  return `${list(nodes)}: ${text}${about && ` (${about})`}${why ? `: ${why}` : ""}`;
+}
+
+function details({ fields }) {
+  return Object.entries(fields)
     .map(([name, value]) => `${name}: ${value}`)
-    .join(", ");
-  return `${list(nodes)}: ${message}${more && ` (${more})`}`;
+    .join("\n");
 }
 
 /** The log lines of all nodes, without duplicates. */
@@ -99,7 +110,7 @@ export class Events {
         "li",
         { "data-key": `${at_ms} ${same}` },
         h("time", {}, time(at_ms)),
-        h("span", { class: LEVELS[level] ?? null }, text),
+        h("span", { class: LEVELS[level] ?? null, title: details(lines[0]) }, text),
       );
     });
     return items.length

@@ -22,8 +22,13 @@ function disk({ disk_bytes, free_bytes, disk_space }) {
   ];
 }
 
-function row({ member, node, lag_entries: lag, activity }, seenBy) {
+function row({ member, node, lag_entries: lag, activity }, seenBy, findings) {
+  const warnings = findings.filter((finding) => finding.member === member.name && !finding.is_notice);
   const state = stateOf({ member, node });
+  if (state.level === "good" && warnings.length > 0) {
+    const why = warnings.map((finding) => finding.summary).join("; ");
+    Object.assign(state, { level: "warn", word: counted(warnings.length, "warning"), why });
+  }
   const usage = node?.metadata;
   const cpu = activity?.steps.at(-1)?.cpu;
   const name =
@@ -50,7 +55,7 @@ function row({ member, node, lag_entries: lag, activity }, seenBy) {
   );
 }
 
-export function nodeTable(nodes, seenBy) {
+export function nodeTable(nodes, seenBy, findings) {
   const titles = ["Leads", "Lag", "Processor", "Memory", "Disk"].map((title) =>
     h("th", { class: "number", scope: "col" }, title),
   );
@@ -61,7 +66,7 @@ export function nodeTable(nodes, seenBy) {
     h(
       "tbody",
       {},
-      nodes.map((node) => row(node, seenBy)),
+      nodes.map((node) => row(node, seenBy, findings)),
     ),
   );
 }

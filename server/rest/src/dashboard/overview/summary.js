@@ -46,7 +46,7 @@ function assess(nodes, groups, findings) {
   return ["good", nodes.length === 2 ? "Both nodes are alive" : `All ${count(nodes.length)} nodes are alive`, leaders];
 }
 
-function describeBackup(backup) {
+export function describeBackup(backup) {
   const age = duration(Math.max(1, Math.ceil(backup.age_ms / 1000)) * 1000);
   const state = backup.latest_ms ? `has all writes up to ${age} ago` : "has no complete copy that the nodes know of";
   const sentences = [

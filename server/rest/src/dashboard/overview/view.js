@@ -28,7 +28,7 @@ export function otherNodes() {
 
 const latency = (of) => [
   { name: `${of}_p50_us`, label: "median", class: `${of}s usual` },
-  { name: `${of}_p99_us`, label: "99 of 100", class: `${of}s` },
+  { name: `${of}_p99_us`, label: "p99", class: `${of}s` },
 ];
 
 export function open(main, signal) {
@@ -69,7 +69,7 @@ export function open(main, signal) {
     render(sentence, summary(all, cluster.groups, latest.backup, latest.findings));
     render(findings, findingList(latest.findings));
     charts.show(history.slots());
-    render(nodes, nodeTable(all, cluster.seen_by));
+    render(nodes, nodeTable(all, cluster.seen_by, latest.findings));
     render(groups, counted(cluster.groups.length, "group"));
     render(map, groupMap(cluster.members, cluster.groups));
     render(
