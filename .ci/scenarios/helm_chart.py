@@ -36,6 +36,7 @@ BAD_VALUES = [
     ("tls.clientCertificates=true", "needs tls.existingSecret"),
     ("redis.sentinel.port=9001", "must differ"),
     ("settings.join=a:1", "settings.join is not allowed"),
+    ("settings.log-levle=debug", "settings.log-levle is not a setting"),
     ("replicas=0", "/replicas"),
     ("image.digest=latest", "/image/digest"),
     ("ipv6=false,service.ipFamilies={IPv6}", "needs ipv6=true"),

@@ -38,6 +38,9 @@
 {{- if regexMatch $own $setting }}
 {{- fail (printf "settings.%s is not allowed: the chart decides it, from its other values" $setting) }}
 {{- end }}
+{{- if not (contains (printf "\n#%s:" ($setting | lower | replace "_" "-")) ($.Files.Get "files/settings.yaml")) }}
+{{- fail (printf "settings.%s is not a setting of drey: `drey config example yaml` lists them" $setting) }}
+{{- end }}
 {{- end }}
 
 {{- range .Values.extraEnv }}
