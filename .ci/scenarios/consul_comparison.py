@@ -24,7 +24,7 @@ from polling import poll
 CALLS = 3_000
 # The script has a network of its own.
 CONSUL = "127.0.0.1:8500"
-KEYS = ["a", "a/", "a/b", "a/b/c", "a/c", "ab", "b/a b", "b/é+%", "b/<c>/d"]
+KEYS = ["a", "a/", "a/b", "a/b/c", "a/c", "ab", "b/a b", "b/é+%", "b/<c>/d", "b/\"'\\e\u0301"]
 PREFIXES = ["a", "a/", "a/b", "b/", "none", "delayed/"]
 UNKNOWN_SESSION = "00000000-0000-0000-0000-000000000001"
 VERBS = ["set", "set", "set", "cas", "lock", "unlock", "get", "get-tree", "check-index", "check-session",

@@ -38,11 +38,16 @@ pub struct Histogram {
 impl Histogram {
     /// Records a duration. Only one thread at a time may call this.
     pub fn record(&self, took: Duration) {
+        self.record_many(took, 1);
+    }
+
+    /// Records the same duration several times.
+    pub(super) fn record_many(&self, took: Duration, count: u64) {
         let took_us = took.as_micros() as u64;
         // A duration that is a bound belongs to that bound's class.
         let class = BOUNDS_US.partition_point(|bound| *bound < took_us);
-        self.classes[class].add(1);
-        self.total_ns.add(took.as_nanos() as u64);
+        self.classes[class].add(count);
+        self.total_ns.add((took.as_nanos() as u64).saturating_mul(count));
     }
 
     /// Returns the durations that were recorded so far.

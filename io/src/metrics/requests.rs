@@ -52,11 +52,19 @@ const CODES: [&str; 22] = [
 pub struct Requests {
     counts: [[[Counter; CODES.len()]; OPERATIONS]; Protocol::ALL.len()],
     durations: [Histogram; OPERATIONS],
+    /// The reads and the writes of keys, as clients count them.
+    reads: Histogram,
+    writes: Histogram,
 }
 
 impl Default for Requests {
     fn default() -> Requests {
-        Requests { counts: Default::default(), durations: std::array::from_fn(|_| Histogram::default()) }
+        Requests {
+            counts: Default::default(),
+            durations: std::array::from_fn(|_| Histogram::default()),
+            reads: Histogram::default(),
+            writes: Histogram::default(),
+        }
     }
 }
 
@@ -109,18 +117,28 @@ impl Requests {
         self.counts[protocol as usize][operation][code].add(1);
         let took = began.elapsed();
         self.durations[operation].record(took);
+        match operation.checked_sub(Write::NAMES.len()) {
+            _ if protocol == Protocol::Redis => {}
+            None if operation < KEY_WRITES => self.writes.record(took),
+            Some(..KEY_READS) => self.reads.record(took),
+            _ => {}
+        }
         took
+    }
+
+    /// Counts commands of Redis that ran together. Their operations say neither how many they were, nor whether they
+    /// wrote.
+    #[doc(hidden)]
+    pub fn commands_ended(&self, are_writes: bool, count: usize, took: Duration) {
+        if are_writes { &self.writes } else { &self.reads }.record_many(took, count as u64);
     }
 
     /// Returns the totals of several executors.
     pub(crate) fn totals<'a>(all: impl Iterator<Item = &'a Requests> + Clone) -> Totals {
-        let sum = |places: std::ops::Range<usize>| {
-            all.clone().flat_map(|one| &one.durations[places.clone()]).map(Histogram::durations).sum::<Durations>()
-        };
         let failed = all.clone().flat_map(|one| one.counts.iter().flatten()).flat_map(|codes| &codes[1..]);
         Totals {
-            reads: sum(Write::NAMES.len()..Write::NAMES.len() + KEY_READS),
-            writes: sum(0..KEY_WRITES),
+            reads: all.clone().map(|one| one.reads.durations()).sum(),
+            writes: all.clone().map(|one| one.writes.durations()).sum(),
             failures: failed.map(Counter::get).sum(),
         }
     }

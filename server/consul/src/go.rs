@@ -42,6 +42,25 @@ pub(crate) fn parse_duration_ns(text: &str) -> Option<i64> {
     }
 }
 
+/// Quotes a text as Go's `%q` does.
+pub(crate) fn quote(text: &str) -> String {
+    let mut quoted = String::from('"');
+    for letter in text.chars() {
+        // Rust escapes the same characters, and a combining mark only at the start of a text.
+        let is_printable = || format!(" {letter}").escape_debug().count() == 2;
+        match u32::from(letter) {
+            code @ 7..=13 => quoted.extend(['\\', char::from(b"abtnvfr"[code as usize - 7])]),
+            _ if matches!(letter, '"' | '\\') => quoted.extend(['\\', letter]),
+            0x20..0x7f => quoted.push(letter),
+            code @ ..0x80 => quoted += &format!("\\x{code:02x}"),
+            _ if is_printable() => quoted.push(letter),
+            code @ ..0x1_0000 => quoted += &format!("\\u{code:04x}"),
+            code => quoted += &format!("\\U{code:08x}"),
+        }
+    }
+    quoted + "\""
+}
+
 /// A JSON object. Its names match in any case, the last one counts, and `null` is the same as no field.
 #[derive(Default)]
 pub(crate) struct Object<'a>(Vec<(String, &'a RawValue)>);

@@ -113,7 +113,7 @@ struct Recorded {
 }
 
 impl Commands for Recorded {
-    fn words(&self, _: usize) -> Option<(&'static str, Vec<String>)> {
+    fn words(&self, _: usize) -> Option<(&'static str, Vec<Bytes>)> {
         Some((self.name, Vec::new()))
     }
 

@@ -16,7 +16,7 @@ use http::StatusCode;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
-use crate::go::Object;
+use crate::go::{Object, quote};
 use crate::request::{Request, check_default};
 use crate::response::{Entry, Failure, Served};
 use crate::sessions::check_owners;
@@ -142,7 +142,7 @@ impl Op {
                 (TransactionOp::Remove { range: range.clone(), with_previous: false }, range)
             }
             _ if key.is_empty() => return Err(Failure::bad("Must provide key")),
-            Kind::Unknown(name) => return Err(Failure::bad(format!("unknown KV verb {name:?}"))),
+            Kind::Unknown(name) => return Err(Failure::bad(format!("unknown KV verb {}", quote(name)))),
             Kind::GetTree => {
                 let ranges = request.keyspace.readable(KeyRange::prefix(key)?);
                 return Ok(ranges.into_iter().map(Query::new).map(TransactionOp::Query).collect());

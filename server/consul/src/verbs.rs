@@ -6,6 +6,7 @@ use drey_core::internal::locks::{Action, Guard, GuardedOp, Locking, Unmet};
 use drey_core::name::Key;
 use drey_core::operation::KeyValue;
 
+use crate::go::quote;
 use crate::response::{Failure, Served};
 use crate::session_id;
 
@@ -85,26 +86,27 @@ impl Verb {
         found: Option<&KeyValue>,
         unmet: Unmet,
     ) -> String {
-        let key = String::from_utf8_lossy(key);
+        let key = quote(&String::from_utf8_lossy(key));
+        let session = quote(session);
         match (self, found) {
-            _ if unmet == Unmet::NoSession => format!("invalid session {session:?}"),
-            _ if unmet == Unmet::LockDelay => format!("failed to lock key {key:?} due to lock delay"),
-            (Verb::Set | Verb::Cas, _) => format!("failed to set key {key:?}, index is stale"),
-            (Verb::Delete | Verb::DeleteCas, _) => format!("failed to delete key {key:?}, index is stale"),
-            (Verb::Lock, _) => format!("failed to lock key {key:?}, lock is already held"),
+            _ if unmet == Unmet::NoSession => format!("invalid session {session}"),
+            _ if unmet == Unmet::LockDelay => format!("failed to lock key {key} due to lock delay"),
+            (Verb::Set | Verb::Cas, _) => format!("failed to set key {key}, index is stale"),
+            (Verb::Delete | Verb::DeleteCas, _) => format!("failed to delete key {key}, index is stale"),
+            (Verb::Lock, _) => format!("failed to lock key {key}, lock is already held"),
             (Verb::Unlock, _) => {
-                format!("failed to unlock key {key:?}, lock isn't held, or is held by another session")
+                format!("failed to unlock key {key}, lock isn't held, or is held by another session")
             }
-            (Verb::Get | Verb::GetOrEmpty, _) => format!("key {key:?} doesn't exist"),
-            (Verb::CheckNotExists, _) => format!("key {key:?} exists"),
-            (Verb::CheckIndex, None) => format!("failed to check index, key {key:?} doesn't exist"),
+            (Verb::Get | Verb::GetOrEmpty, _) => format!("key {key} doesn't exist"),
+            (Verb::CheckNotExists, _) => format!("key {key} exists"),
+            (Verb::CheckIndex, None) => format!("failed to check index, key {key} doesn't exist"),
             (Verb::CheckIndex, Some(found)) => {
-                format!("failed index check for key {key:?}, current modify index {} != {index}", found.entry.version.0)
+                format!("failed index check for key {key}, current modify index {} != {index}", found.entry.version.0)
             }
-            (Verb::CheckSession, None) => format!("failed to check session, key {key:?} doesn't exist"),
+            (Verb::CheckSession, None) => format!("failed to check session, key {key} doesn't exist"),
             (Verb::CheckSession, Some(found)) => {
-                let holder = session_id::format(found.lease);
-                format!("failed session check for key {key:?}, current session {holder:?} != {session:?}")
+                let holder = quote(&session_id::format(found.lease));
+                format!("failed session check for key {key}, current session {holder} != {session}")
             }
         }
     }

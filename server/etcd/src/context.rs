@@ -75,7 +75,7 @@ pub(crate) fn header(keyspace: Keyspace, position: keyspace::Header) -> Option<H
 struct MethodName(&'static str);
 
 impl Commands for MethodName {
-    fn words(&self, _: usize) -> Option<(&'static str, Vec<String>)> {
+    fn words(&self, _: usize) -> Option<(&'static str, Vec<Bytes>)> {
         Some((self.0, Vec::new()))
     }
 

@@ -68,7 +68,14 @@ pub(crate) async fn transfer_leader(
 pub(crate) async fn reload_config(call: &Call, _: ReloadConfigRequest) -> Result<ReloadConfigResponse, Error> {
     let changes = call.administration().await?.reload_config().await?;
     let change = |Change { key, from, to, needs_restart }| SettingChange { setting: key, from, to, needs_restart };
-    Ok(ReloadConfigResponse { changes: changes.into_iter().map(change).collect() })
+    let mut response =
+        ReloadConfigResponse { changes: changes.into_iter().map(change).collect(), ..Default::default() };
+    // The settings have changed by now, so this must not fail the call.
+    if let Ok(node) = call.backend().status().await {
+        response.other_members = node.members.into_iter().filter(|it| it.id != node.node).map(|it| it.name).collect();
+        response.member = node.name;
+    }
+    Ok(response)
 }
 
 /// Converts the members as the system group has them. Only the groups know which of them vote

@@ -136,3 +136,16 @@ fn the_largest_keys_have_their_types_and_sizes() {
     assert_eq!(found.text().lines().map(row).collect::<Vec<_>>(), ["jobs list 200", "text string 0"]);
     drey("largest nothing").failed(1, &["nothing"]);
 }
+
+#[test]
+fn monitor_quotes_keys_as_redis_does() {
+    let cluster = Cluster::start_single();
+    let [mut monitor, mut client] =
+        [(); 2].map(|()| Redis(BufReader::new(TcpStream::connect(cluster.address(0)).unwrap())));
+    assert_eq!(monitor.request("MONITOR"), "+OK");
+    for key in [r#""a\\""#, r#""\\\" 'b' \a\b\t\r\n\x00\x1b\xc3\xa9\xff""#] {
+        assert_eq!(client.request(&format!("GET {key}")), "$-1");
+        let line = std::iter::repeat_with(|| monitor.reply()).find(|line| line.contains("\"GET\"")).unwrap();
+        assert!(line.ends_with(&format!("\"GET\" {key}")), "{line}");
+    }
+}

@@ -16,6 +16,14 @@ use crate::live::formats::clock;
 use crate::output::printable;
 use crate::{Context, Exit, Failure};
 
+/// `drey cluster` fits a terminal of this height, unless the members and the findings alone need more.
+const SCREEN_LINES: usize = 24;
+/// The verdict, the lines about the cluster, the head of the members, and the gaps between them.
+const FIXED_LINES: usize = 9;
+const COPIES_SHOWN_MAX: usize = 3;
+/// So many committed entries can wait to be applied in a busy group.
+const USUAL_LAG_MAX: u64 = 1_000;
+
 pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
     let status = status(context, "cannot show the node").await?;
     let node = WithCopies::of(node_view(&status), &status);
@@ -46,7 +54,7 @@ pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
         context.output.line(&format!("{name:<16}{value}"))?;
     }
     context.output.line("")?;
-    show_findings(context, &status.findings)?;
+    show_findings(context, &status.findings, usize::MAX)?;
     show_copies(context, &node.copies)?;
     let (used, unused): (Vec<_>, Vec<_>) = metadata.limits.iter().partition(|limit| limit.used + limit.refused > 0);
     if !used.is_empty() {
@@ -73,10 +81,10 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
     let status = merged(&survey);
     let cluster = WithCopies::of(cluster_view(&status), &status);
     let view = &cluster.view;
-    let verdict = Verdict::of(&survey);
-    let fails = |accepted: &[String]| status.findings.iter().any(|finding| !accepted.contains(&finding.kind));
-    let exit =
-        if verdict.exit == Exit::Success && accepted.is_some_and(fails) { Exit::ConditionFailed } else { verdict.exit };
+    let fails = |finding: &&Finding| accepted.is_some_and(|accepted| !accepted.contains(&finding.kind));
+    let verdict =
+        Verdict::of(&survey).with_findings(status.findings.iter().filter(fails).map(|it| &*it.kind).collect());
+    let exit = verdict.exit;
     if context.output.is_json() {
         context.output.json(&WithFormerNames(&Judged { verdict: &verdict, cluster: &cluster }))?;
         return Ok(exit);
@@ -88,7 +96,11 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
     if !status.findings.is_empty() {
         context.output.line("")?;
     }
-    show_findings(context, &status.findings)?;
+    let troubles = describe_groups(&view.groups);
+    let copies = &cluster.copies[..cluster.copies.len().min(COPIES_SHOWN_MAX)];
+    let copy_lines = if copies.is_empty() { 0 } else { copies.len() + 4 };
+    let other_lines = FIXED_LINES + view.members.len() + troubles.len() + copy_lines;
+    show_findings(context, &status.findings, SCREEN_LINES.saturating_sub(other_lines))?;
     context.output.line(&format!("cluster {}, seen from {}", view.cluster, view.seen_by))?;
     context.output.line(&describe_format(view))?;
     if let Some(backup) = &cluster.backup {
@@ -108,20 +120,31 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
     };
     let rows = view.members.iter().map(row).collect();
     context.output.table(&["ID", "NAME", "ADDRESS", "ROLE", "LEADS", "REACHABLE", "VERSION"], &[0, 4], rows)?;
-    context.output.line("")?;
-    show_copies(context, &cluster.copies)?;
-    let row = |group: &GroupView<'_>| {
-        vec![
-            group.id.to_string(),
-            group.leader.unwrap_or("none").to_owned(),
-            group.term.to_string(),
-            group.committed.to_string(),
-            group.applied.to_string(),
-        ]
-    };
-    let rows = view.groups.iter().map(row).collect();
-    context.output.table(&["GROUP", "LEADER", "TERM", "COMMITTED", "APPLIED"], &[0, 2, 3, 4], rows)?;
+    troubles.iter().try_for_each(|line| context.output.line(line))?;
+    if !copies.is_empty() {
+        context.output.line("")?;
+    }
+    show_copies(context, copies)?;
+    if copies.len() < cluster.copies.len() {
+        context.output.line(&format!("{} copies are in progress. --output json lists them.", cluster.copies.len()))?;
+    }
     Ok(exit)
+}
+
+/// Returns a line for each kind of trouble that groups have.
+fn describe_groups(groups: &[GroupView<'_>]) -> Vec<String> {
+    let line = |trouble: &str, has_it: fn(&GroupView<'_>) -> bool| {
+        let ids: Vec<_> = groups.iter().filter(|group| has_it(group)).map(|group| group.id.to_string()).collect();
+        match ids.len() {
+            0 => None,
+            count if count == groups.len() => Some(format!("groups {trouble}: all")),
+            _ => Some(format!("groups {trouble}: {}", ids.join(", "))),
+        }
+    };
+    let leaderless = line("without a leader", |group| group.leader.is_none());
+    let lagging =
+        line("in which this node lags", |group| group.committed.saturating_sub(group.applied) > USUAL_LAG_MAX);
+    leaderless.into_iter().chain(lagging).collect()
 }
 
 /// Adds what only other members know to a node's status: their findings, and the copies that they send.
@@ -135,15 +158,21 @@ fn merged(survey: &Survey) -> StatusResponse {
     status
 }
 
-fn show_findings(context: &mut Context, findings: &[Finding]) -> Result<(), Failure> {
-    for Finding { kind, summary, evidence, next, since_ms, is_notice, .. } in findings {
+/// Each finding gets a line. The first ones get their two further lines, as far as these fit.
+fn show_findings(context: &mut Context, findings: &[Finding], lines_max: usize) -> Result<(), Failure> {
+    let detailed = (lines_max.saturating_sub(findings.len() + 1) / 2).max(1);
+    for (place, Finding { kind, summary, evidence, next, since_ms, is_notice, .. }) in findings.iter().enumerate() {
         let head = match is_notice {
             true => format!("notice: {summary} ({kind})"),
             false => format!("warning: {summary} ({kind}, since {} UTC)", clock(*since_ms)),
         };
-        for line in [head, format!("  why: {evidence}"), format!("  try: {next}")] {
+        let lines = [head, format!("  why: {evidence}"), format!("  try: {next}")];
+        for line in &lines[..if place < detailed { 3 } else { 1 }] {
             context.output.line(&printable(line.as_bytes()))?;
         }
+    }
+    if detailed < findings.len() {
+        context.output.line("--output json has the details of all findings.")?;
     }
     if !findings.is_empty() {
         context.output.line("")?;

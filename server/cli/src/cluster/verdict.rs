@@ -1,5 +1,7 @@
 //! The health of a cluster in one line.
 
+use std::collections::BTreeSet;
+
 use drey_client::proto::{Member, StatusResponse, member::Role};
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
@@ -18,6 +20,15 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
+    /// Adds the kinds of the findings that `--strict` does not accept.
+    pub(super) fn with_findings(self, kinds: BTreeSet<&str>) -> Verdict {
+        if kinds.is_empty() || self.exit != Exit::Success {
+            return self;
+        }
+        let verdict = format!("--strict does not accept {}; {}", Vec::from_iter(kinds).join(", "), self.verdict);
+        Verdict { health: "degraded", verdict, exit: Exit::ConditionFailed }
+    }
+
     pub(super) fn of(survey: &Survey) -> Verdict {
         let status = &survey.own;
         let mut problems = Vec::new();

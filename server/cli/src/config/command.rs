@@ -1,9 +1,11 @@
 //! `drey config`: shows, checks and reloads the settings of a node.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use drey_client::proto::ReloadConfigResponse;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
 
@@ -153,12 +155,20 @@ pub(crate) async fn reload(context: &mut Context) -> Result<(), Failure> {
         to: &'a str,
         needs_restart: bool,
     }
-    let changes = context.client.reload_config().await.map_err(|error| {
-        Failure::of_call("the node has not changed its settings", &error, |code| match code {
-            drey_client::Code::InvalidArgument => "drey config check FILE, on the machine of the node".to_owned(),
-            code => context.suggest_for(code),
-        })
-    })?;
+    let ReloadConfigResponse { changes, member, other_members } =
+        context.client.reload_member().await.map_err(|error| {
+            Failure::of_call("the node has not changed its settings", &error, |code| match code {
+                drey_client::Code::InvalidArgument => "drey config check FILE, on the machine of the node".to_owned(),
+                code => context.suggest_for(code),
+            })
+        })?;
+    if !other_members.is_empty() {
+        let others = other_members.join(", ");
+        drop(writeln!(
+            std::io::stderr(),
+            "only {member} has read its file again: repeat this with --server for {others}"
+        ));
+    }
     let output = &mut context.output;
     if output.is_json() {
         return changes.iter().try_for_each(|change| {

@@ -118,6 +118,7 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
     let known = drey.find_subcommand(command);
     let is_joining = words.iter().filter_map(|word| option(word)).any(|(name, _)| name.ends_with("join"));
     let (mut refused, mut is_for_etcd, mut wants_tls) = (None, false, false);
+    let theirs = words;
     let mut words = words.iter().enumerate().peekable();
     while let Some((index, word)) = words.next() {
         if index == at && index > 0 {
@@ -171,10 +172,37 @@ pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
         None if is_for_etcd => check_start_for_etcd(&ours, wants_tls).map(|()| ours),
         None => Ok(ours),
         Some((name, why, next)) if next.is_empty() || next.starts_with("--") => {
+            if is_joining {
+                adapt_to_joining(theirs, &mut ours);
+            }
             let next = format!("{} {next}", shell_line(&ours));
             Err(refusal(&format!("{command} --{name}"), why, next.trim_end()))
         }
         Some((name, why, next)) => Err(refusal(&format!("{command} --{name}"), why, next)),
+    }
+}
+
+/// Returns the value of an option, and the place of the word that has it.
+fn value_of<'a>(words: &'a [OsString], wanted: &str) -> Option<(usize, &'a str)> {
+    words.iter().enumerate().find_map(|(at, word)| match option(word)? {
+        (name, _) if name != wanted => None,
+        (_, value) if value.is_empty() => Some((at + 1, words.get(at + 1)?.to_str()?)),
+        (_, value) => Some((at, &value.to_str()?[1..])),
+    })
+}
+
+/// Mends the suggestion for a further node. Other stores give each id a directory of its own. They are joined at the
+/// port of their HTTP API, which is as far from the clients' port on the first node as on this one.
+fn adapt_to_joining(theirs: &[OsString], ours: &mut Vec<OsString>) {
+    let port = |name| value_of(theirs, name)?.1.rsplit(':').next()?.parse::<u16>().ok().map(i32::from);
+    if let (Some(api), Some(clients), Some(joined)) = (port("api"), port("tcp"), port("join"))
+        && let Some((at, _)) = value_of(ours, "join")
+        && let Some((start, _)) = ours[at].to_str().unwrap_or_default().rsplit_once(':')
+    {
+        ours[at] = format!("{start}:{}", joined - api + clients).into();
+    }
+    if let (Some((_, name)), None) = (value_of(ours, "name"), value_of(ours, "data-dir")) {
+        ours.push(format!("--data-dir={name}").into());
     }
 }
 
@@ -297,6 +325,16 @@ mod tests {
                 "start --db d --common-name c --bind :7",
                 "drey secret",
                 "drey start --data-dir d --listen :7 --cluster-secret-file FILE",
+            ),
+            (
+                "server -id=n2 -grpcport=50052 -raftport=60052 -join=localhost:50051",
+                ONE_PORT,
+                "drey start --name=n2 --listen=50052 --join=localhost:50051 --data-dir=n2",
+            ),
+            (
+                "raft-server -id n2 -tcp :8082 -api :8083 -dir d2 -join localhost:8081",
+                ONE_HTTP_PORT,
+                "drey start --name n2 --listen :8082 --data-dir d2 --join localhost:8080",
             ),
             ("start -id n2 -bootstrap=false", "joins one", "drey start --name n2 --join ADDR"),
             ("ls --config server.yaml", "DREY_SERVER", "drey ls"),

@@ -274,10 +274,15 @@ impl Client {
     /// [`Code::InvalidArgument`] if the file is invalid or the node has none, and the errors of
     /// every write (see [`Client`]).
     pub async fn reload_config(&self) -> Result<Vec<SettingChange>, Error> {
+        Ok(self.reload_member().await?.changes)
+    }
+
+    #[doc(hidden)]
+    pub async fn reload_member(&self) -> Result<crate::proto::ReloadConfigResponse, Error> {
         let reloaded = self.call(Kind::Write, None, ReloadConfigRequest {}, |mut stubs, request| async move {
             stubs.cluster.reload_config(request).await
         });
-        Ok(reloaded.await?.changes)
+        reloaded.await
     }
 
     /// Sends a write. Gives it an id if the client uses sessions and the request has no id yet.

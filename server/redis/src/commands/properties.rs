@@ -43,7 +43,7 @@ impl Command {
             || matches!(self.name, "SCAN" | "KEYS" | "RANDOMKEY" | "DBSIZE" | "EVAL_RO" | "EVALSHA_RO" | "FCALL_RO")
     }
 
-    pub(super) fn writes(&self) -> bool {
+    pub(crate) fn writes(&self) -> bool {
         matches!(self.action, Action::Plan(_) | Action::Update(_))
             || matches!(self.name, "MOVE" | "FLUSHDB" | "FLUSHALL")
     }

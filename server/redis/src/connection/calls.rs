@@ -68,9 +68,11 @@ fn id_of(slow: &SlowCall) -> u64 {
 }
 
 /// Returns the command with its arguments. A call of another protocol has its key in their place.
-fn words(call: &ServedCall) -> impl Iterator<Item = &String> {
+fn words(call: &ServedCall) -> impl Iterator<Item = &[u8]> {
     let key = (call.arguments.is_empty() && !call.key.is_empty() && call.protocol != "redis").then_some(&call.key);
-    std::iter::once(&call.command).chain(&call.arguments).chain(key)
+    let arguments = call.arguments.iter().chain(key).enumerate();
+    let unescaped = arguments.map(|(place, text)| call.unescaped.get(place).map_or(text.as_bytes(), |word| word));
+    std::iter::once(call.command.as_bytes()).chain(unescaped)
 }
 
 /// `SLOWLOG`.
@@ -98,7 +100,7 @@ pub(crate) async fn slow_log(call: &Call, subcommand: &Bytes, arguments: &[Bytes
     let entry = |slow: &SlowCall| {
         let call = slow.call.as_ref()?;
         let numbers = [id_of(slow), slow.at_ms / 1_000, call.duration_us].map(|number| Value::Integer(number as i64));
-        let words = Value::Array(words(call).map(|word| Value::text(word.clone())).collect());
+        let words = Value::Array(words(call).map(|word| Value::Bulk(Bytes::copy_from_slice(word))).collect());
         let client = [&call.client, &call.client_name].map(|text| Value::text(text.clone()));
         Some(Value::Array(numbers.into_iter().chain([words]).chain(client).collect()))
     };
@@ -175,6 +177,20 @@ impl Drop for Monitor {
 fn line(SlowCall { at_ms, call, .. }: &SlowCall) -> Option<Value> {
     let call = call.as_ref()?;
     let database = BucketName::new(call.bucket.clone()).map(|bucket| database_of(&bucket)).ok()?;
-    let quoted: String = words(call).map(|word| format!(" \"{}\"", word.replace('"', "\\\""))).collect();
+    let quoted: String = words(call).map(|word| format!(" \"{}\"", escaped(word))).collect();
     Some(Value::Status(format!("{}.{:03}000 [{database} {}]{quoted}", at_ms / 1_000, at_ms % 1_000, call.client)))
+}
+
+/// Escapes a word as Redis does between double quotes.
+fn escaped(word: &[u8]) -> String {
+    let mut text = String::with_capacity(word.len());
+    for byte in word {
+        match byte {
+            0x07 => text.push_str("\\a"),
+            0x08 => text.push_str("\\b"),
+            b'\'' => text.push('\''),
+            _ => text.extend(byte.escape_ascii().map(char::from)),
+        }
+    }
+    text
 }

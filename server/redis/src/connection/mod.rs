@@ -285,12 +285,15 @@ async fn run(
         let count = session.run(&call, rest, connection).await;
         // A client that waits has no call in progress.
         drop(guard);
+        let until_blocked = (count == 0).then(|| began.elapsed());
         if count == 0 {
             connection.pending_bytes.set(pending.bytes);
             Box::pin(session.block(&call, rest[0], connection)).await;
         }
         let (done, later) = rest.split_at(count.max(1));
-        call.end_request(began, &session.sent(done), connection.has_failed.take());
+        let sent = session.sent(done);
+        let took = call.end_request(began, &sent, connection.has_failed.take());
+        sent.count_in_rates(&call, until_blocked.unwrap_or(took));
         rest = later;
         if session.has_ended {
             return false;

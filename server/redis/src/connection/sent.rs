@@ -1,10 +1,13 @@
 //! Describes commands for the records of calls. Those are shown to other people, so they have no values: of a command
 //! that may write, only the keys and the options appear, and of one that may have a password, only the name.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use drey_core::name::BucketName;
 use drey_service::internal::records::{Commands, printable_key};
 use drey_service::text::numbers::format_quantity;
+use drey_service::{Backend, Call};
 
 use super::clients::Registration;
 use crate::commands::{Action, Command, Invocation, invocation, is};
@@ -18,6 +21,21 @@ pub(crate) struct Sent<'a> {
     pub requests: &'a [&'a [Bytes]],
     pub bucket: &'a BucketName,
     pub registration: &'a Registration,
+}
+
+impl Sent<'_> {
+    /// Counts the commands that read or write keys.
+    pub(super) fn count_in_rates(&self, call: &Call, took: Duration) {
+        for alike in self.requests.chunk_by(|one, next| one.first() == next.first()) {
+            let Some(command) = alike[0].first().and_then(|name| Command::find(name)) else { continue };
+            let are_writes = match command.action {
+                Action::Script => !command.name.ends_with("_RO"),
+                Action::Session if !command.writes() && !matches!(command.name, "SCAN" | "KEYS") => continue,
+                _ => command.writes(),
+            };
+            call.backend().metrics().requests.commands_ended(are_writes, alike.len(), took);
+        }
+    }
 }
 
 impl Commands for Sent<'_> {
@@ -41,7 +59,7 @@ impl Commands for Sent<'_> {
         }
     }
 
-    fn words(&self, place: usize) -> Option<(&'static str, Vec<String>)> {
+    fn words(&self, place: usize) -> Option<(&'static str, Vec<Bytes>)> {
         let request = self.requests[place];
         Some(match invocation(request) {
             Ok(invocation) => (invocation.command.name, shown_arguments(invocation)),
@@ -64,7 +82,7 @@ impl Commands for Sent<'_> {
     }
 }
 
-fn shown_arguments(Invocation { command, arguments }: Invocation<'_>) -> Vec<String> {
+fn shown_arguments(Invocation { command, arguments }: Invocation<'_>) -> Vec<Bytes> {
     if matches!(command.name, "AUTH" | "HELLO" | "ACL") {
         return Vec::new();
     }
@@ -93,16 +111,16 @@ fn shown_arguments(Invocation { command, arguments }: Invocation<'_>) -> Vec<Str
     let (mut shown, mut bytes) = (Vec::new(), 0);
     for (place, argument) in arguments.iter().enumerate() {
         if place == ARGUMENTS_MAX || bytes >= ARGUMENTS_BYTES_MAX {
-            shown.push(format!("({} more)", arguments.len() - place));
+            shown.push(format!("({} more)", arguments.len() - place).into());
             break;
         }
         let is_key = keys.iter().any(|key| std::ptr::eq(*key, argument));
         let text =
             match shows_all || is_key || (shows_first && place == 0) || (place >= required && is_option(argument)) {
-                true => printable_key(argument),
-                false => format!("({})", format_quantity(argument.len() as u64, "byte")),
+                true => argument.clone(),
+                false => format!("({})", format_quantity(argument.len() as u64, "byte")).into(),
             };
-        bytes += text.len();
+        bytes += printable_key(&text).len();
         shown.push(text);
     }
     shown
@@ -119,7 +137,11 @@ mod tests {
 
     fn shown(line: &str) -> String {
         let request: Vec<Bytes> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
-        shown_arguments(invocation(&request).unwrap()).join(" ")
+        shown_arguments(invocation(&request).unwrap())
+            .iter()
+            .map(|word| printable_key(word))
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     #[test]

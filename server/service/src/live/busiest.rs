@@ -117,6 +117,13 @@ impl<K: Clone + Eq + Hash> Counts<K> {
         }
     }
 
+    /// Like [`Counts::add`], but a first sample counts as one call. In a bulk load, it stands for many other keys.
+    fn add_if_repeated(&mut self, key: K, calls: u64, now_ms: u64) {
+        self.advance(now_ms);
+        let is_known = self.current.contains_key(&key) || self.former.contains_key(&key);
+        self.add(key, if is_known { calls } else { 1 }, now_ms);
+    }
+
     /// Returns the calls per second, in no order.
     fn rates(&mut self, now_ms: u64) -> impl Iterator<Item = (K, f64)> + use<K> {
         self.advance(now_ms);
@@ -139,7 +146,7 @@ fn locked<K>(counts: &Mutex<Counts<K>>) -> MutexGuard<'_, Counts<K>> {
 pub(super) fn count(client: ClientKey, key: String, calls: u64) {
     let now_ms = runtime::now().mono_ms;
     if !key.is_empty() {
-        locked(&KEYS).add((client.bucket.clone(), key), calls, now_ms);
+        locked(&KEYS).add_if_repeated((client.bucket.clone(), key), calls, now_ms);
     }
     locked(&CLIENTS).add(client, calls, now_ms);
 }
@@ -166,12 +173,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_keys_of_a_bulk_load_do_not_push_out_a_busy_key() {
+        let mut counts = Counts::new().into_inner().unwrap();
+        (0..20).for_each(|_| counts.add_if_repeated(0, 1, 0));
+        (1..5_000).for_each(|key| counts.add_if_repeated(key, STRIDE_MAX, 1));
+        assert_eq!(counts.rates(1_000).max_by(|one, other| one.1.total_cmp(&other.1)), Some((0, 20.0)));
+    }
+
+    #[test]
     fn a_busy_key_is_found_among_a_million_others_from_few_samples() {
         let (mut sampler, mut counts, mut samples) = (Sampler::NEW, Counts::new().into_inner().unwrap(), 0);
         // 100,000 calls a second for 20 s. Every tenth is on key 0.
         for call in 1..=2_000_000_u64 {
             if let Some(drawn) = sampler.draw(1, || call / 100) {
-                counts.add(if call % 10 == 0 { 0 } else { call }, drawn.calls, call / 100);
+                counts.add_if_repeated(if call % 10 == 0 { 0 } else { call }, drawn.calls, call / 100);
                 samples += 1;
                 assert!(counts.current.len() <= COUNTS_MAX);
             }

@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use bytes::Bytes;
 use drey_client::proto::ServedCall;
 use drey_core::name::BucketName;
 use drey_core::placement::{group_of, shard_of};
@@ -34,7 +35,7 @@ pub trait Commands {
     }
 
     /// Returns the name of a command, and its arguments without values and secrets.
-    fn words(&self, _place: usize) -> Option<(&'static str, Vec<String>)> {
+    fn words(&self, _place: usize) -> Option<(&'static str, Vec<Bytes>)> {
         None
     }
 
@@ -116,7 +117,12 @@ impl<B: Backend> Call<B> {
 
     fn describe(&self, ended: &Ended<'_>, place: usize) -> ServedCall {
         let operation = ended.subject.map_or("other", |subject| subject.operation);
-        let (command, arguments) = ended.commands.words(place).unwrap_or((operation, Vec::new()));
+        let (command, words) = ended.commands.words(place).unwrap_or((operation, Vec::new()));
+        let arguments = words.iter().map(|word| printable_key(word)).collect();
+        let words: Vec<&[u8]> =
+            if words.is_empty() { vec![ended.key(place)] } else { words.iter().map(|it| &it[..]).collect() };
+        let has_escapes =
+            words.iter().any(|word| word.iter().take(KEY_CHARS_MAX).any(|byte| !(b' '..=b'~').contains(byte)));
         // The operations of one request can overlap.
         let waited = ended.waited.min(ended.took);
         ServedCall {
@@ -129,6 +135,7 @@ impl<B: Backend> Call<B> {
             code: ended.code.to_owned(),
             command: command.to_owned(),
             arguments,
+            unescaped: if has_escapes { words.into_iter().map(shortened).collect() } else { Vec::new() },
             client_name: ended.commands.client_name(),
             identity: self.identity_name(),
             waited_us: waited.as_micros() as u64,
@@ -153,6 +160,11 @@ impl<B: Backend> Call<B> {
         let shard = shard_of(group_of(bucket, node.groups()), shards.len() as u32);
         shards.get(shard.0 as usize).map_or(0, |shard| shard.last.min(ended.in_cluster).as_micros() as u64)
     }
+}
+
+fn shortened(word: &[u8]) -> Bytes {
+    let end = if word.len() > KEY_CHARS_MAX { "…" } else { "" };
+    [&word[..word.len().min(KEY_CHARS_MAX)], end.as_bytes()].concat().into()
 }
 
 /// Returns the beginning of a key or an argument, with escapes for what is not printable.
