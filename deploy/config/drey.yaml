@@ -31,8 +31,8 @@
 # Interface to the kernel for sockets and files: auto, io_uring, epoll
 #runtime: "auto"
 
-# Number of worker threads (default: one less than the cores, at most 8, one per group and per
-# 384MiB)
+# Number of worker threads (default: 1 below four cores, else one less than the cores; at most 8,
+# one per group and per 384MiB)
 #shards: 4
 
 # Form a new cluster of these nodes, including this one; each needs its name
@@ -173,6 +173,9 @@
 
 # Further port, which serves only the metrics and the probes, without TLS or a token
 #metrics-port: 7000
+
+# Datacenter of Consul's API; calls for any other are refused
+#consul-datacenter: "dc1"
 
 # Address of this node that Sentinel's replies name, if Redis clients cannot use that of advertise
 #redis-advertise: "10.0.0.1:9000"

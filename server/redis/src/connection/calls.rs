@@ -100,7 +100,7 @@ pub(crate) async fn slow_log(call: &Call, subcommand: &Bytes, arguments: &[Bytes
     let entry = |slow: &SlowCall| {
         let call = slow.call.as_ref()?;
         let numbers = [id_of(slow), slow.at_ms / 1_000, call.duration_us].map(|number| Value::Integer(number as i64));
-        let words = Value::Array(words(call).map(|word| Value::Bulk(Bytes::copy_from_slice(word))).collect());
+        let words = Value::Array(words(call).map(|word| Value::Bytes(Bytes::copy_from_slice(word))).collect());
         let client = [&call.client, &call.client_name].map(|text| Value::text(text.clone()));
         Some(Value::Array(numbers.into_iter().chain([words]).chain(client).collect()))
     };
