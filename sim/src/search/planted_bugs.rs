@@ -99,8 +99,8 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::ImportTakesOtherWrites, "an importing bucket refuses other writers", 0),
     (ExtraMutation::ImportRepeatsSteps, "an importing bucket takes only the next step of its import", 0),
     (ExtraMutation::DefaultTtlEvicted, "only keys with a client's time to live are evicted", 13),
-    (ExtraMutation::HeldLockAcquired, "no lock has two sessions", 1),
-    (ExtraMutation::LockDelayIgnored, "limits hold as they are documented", 1),
+    (ExtraMutation::HeldLockAcquired, "no lock has two sessions", 3),
+    (ExtraMutation::LockDelayIgnored, "limits hold as they are documented", 16),
 ];
 
 /// A planted bug with a mutation of either type.
