@@ -114,18 +114,20 @@ fn check_commands(node: &mut MeasuredNode, client: &mut Redis) {
 #[test]
 fn grpc_calls_keep_their_budgets_of_allocations() {
     let mut node = MeasuredNode::start("--runtime epoll");
-    check_grpc_calls(&mut node, None);
-    check_grpc_calls(&mut node, Some(&format!("Bearer {}", "x".repeat(48))));
+    check_grpc_calls(&mut node, None, 0);
+    // HTTP/2 never indexes this header, so it is decoded each time, also by a node that ignores it.
+    check_grpc_calls(&mut node, Some(&format!("Bearer {}", "x".repeat(48))), 1);
     let mut redis = Redis(BufReader::new(TcpStream::connect(&node.address).unwrap()));
     assert_eq!(redis.request("ACL SETUSER default >root"), "+OK");
     // This is default:root.
     let headers = "authorization: Basic ZGVmYXVsdDpyb290\r\n";
     let identity = r#"{"name": "app", "grants": ["default:write", "etcd:write"]}"#;
     let created = Client::connect_to(node.address.parse().unwrap()).request("POST /v1/tokens", headers, identity);
-    check_grpc_calls(&mut node, Some(&format!("Bearer {}", created.json(200)["token"].as_str().unwrap())));
+    // In a cluster with identities, `Client::in_turns` also boxes each call. The grants must add nothing.
+    check_grpc_calls(&mut node, Some(&format!("Bearer {}", created.json(200)["token"].as_str().unwrap())), 2);
 }
 
-fn check_grpc_calls(node: &mut MeasuredNode, authorization: Option<&str>) {
+fn check_grpc_calls(node: &mut MeasuredNode, authorization: Option<&str>, added: u64) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let socket = runtime.block_on(tokio::net::TcpStream::connect(&node.address)).unwrap();
     socket.set_nodelay(true).unwrap();
@@ -145,9 +147,7 @@ fn check_grpc_calls(node: &mut MeasuredNode, authorization: Option<&str>) {
             }
             assert_eq!(body.trailers().await.unwrap().unwrap()["grpc-status"], "0");
         };
-        // HTTP/2 never indexes this header, so it is decoded each time, also by a node that ignores it.
-        let budget = budget + u64::from(authorization.is_some());
-        check(node, path, budget, &mut faults, || (), || runtime.block_on(call()));
+        check(node, path, budget + added, &mut faults, || (), || runtime.block_on(call()));
     }
     assert!(faults.is_empty(), "\n{faults}");
 }
