@@ -27,7 +27,7 @@ pub(crate) async fn create(call: &Call, request: CreateBucketRequest) -> Result<
     let is_protected = !created && counts::protected(call, [&info.name]).await.is_ok_and(|found| !found.is_empty());
     let policy =
         if created { None } else { counts::policies(call, [&info.name]).await.unwrap_or_default().remove(&info.name) };
-    let bucket = bucket(counts::of_bucket(call, &info).await, (info, history), is_protected, policy);
+    let bucket = bucket(call, counts::of_bucket(call, &info).await, (info, history), is_protected, policy);
     Ok(CreateBucketResponse { bucket: Some(bucket), created })
 }
 
@@ -46,10 +46,7 @@ pub(crate) async fn describe(call: &Call, request: DescribeBucketRequest) -> Res
     let importing = imports::among(call, [&name]).await?.remove(&name).map(import);
     let policy = counts::policies(call, [&name]).await?.remove(&name);
     let count = counts::of_bucket(call, &info).await;
-    let had_default_ttl = counts::had_default_ttl(call, &info, policy.as_ref());
-    let history = history::describe(call, name.clone()).await?;
-    let has_flags = history.is_some() && ConsulKeyspace::is_supported(call);
-    Ok(Bucket { has_flags, importing, had_default_ttl, ..bucket(count, (info, history), is_protected, policy) })
+    Ok(Bucket { importing, ..bucket(call, count, (info, history::describe(call, name).await?), is_protected, policy) })
 }
 
 /// `Buckets.List`.
@@ -63,7 +60,7 @@ pub(crate) async fn list(call: &Call, request: ListBucketsRequest) -> Result<Lis
         let policy = policies.remove(&described.0.name);
         Bucket {
             importing: imports.remove(&described.0.name).map(import),
-            ..bucket(count, described, is_protected, policy)
+            ..bucket(call, count, described, is_protected, policy)
         }
     };
     Ok(ListBucketsResponse { buckets: found.into_iter().map(describe).collect() })
@@ -81,7 +78,15 @@ pub(crate) async fn update(call: &Call, request: UpdateBucketRequest) -> Result<
     describe(call, DescribeBucketRequest { name }).await
 }
 
-fn bucket(count: KeyCount, (info, history): Described, is_protected: bool, policy: Option<Policy>) -> Bucket {
+fn bucket(
+    call: &Call,
+    count: KeyCount,
+    (info, history): Described,
+    is_protected: bool,
+    policy: Option<Policy>,
+) -> Bucket {
+    let had_default_ttl = counts::had_default_ttl(call, info.default_ttl_ms, policy.as_ref());
+    let has_flags = history.is_some() && ConsulKeyspace::is_supported(call);
     let Policy { evicts, evicted_keys, .. } = policy.unwrap_or_default();
     Bucket {
         name: info.name.as_str().to_owned(),
@@ -98,8 +103,8 @@ fn bucket(count: KeyCount, (info, history): Described, is_protected: bool, polic
         importing: None,
         evicts,
         evicted_keys,
-        had_default_ttl: false,
-        has_flags: false,
+        had_default_ttl,
+        has_flags,
     }
 }
 

@@ -275,7 +275,7 @@ fn node_and_cluster_show_the_status() {
     let words: Vec<Vec<&str>> = text.text().lines().skip(1).map(|line| line.split_whitespace().collect()).collect();
     assert_eq!(words[3], ["ID", "NAME", "ADDRESS", "ROLE", "LEADS", "REACHABLE", "VERSION"]);
     assert_eq!(words[4], ["1", "n1", &cluster.nodes[0].address, "voter", "5", "yes", "0.1.0"]);
-    assert_eq!(words[9], ["0", "n1", "1", "0", "0"]);
+    assert_eq!(words.len(), 7, "no group needs attention");
 
     cluster.cluster_state(|cluster_state| cluster_state.old = Some(3));
     let view = drey(&cluster, "cluster").done().json();

@@ -85,7 +85,7 @@ async fn put(
     let mut success = vec![BatchOp::Put { key: key.clone(), value: entry.value, ttl_ms }];
     if ttl_ms.is_some() {
         let info = buckets::describe(call, source.clone()).await?;
-        if counts::had_default_ttl(call, &info, counts::policies(call, [source]).await?.get(source)) {
+        if counts::had_default_ttl(call, info.default_ttl_ms, counts::policies(call, [source]).await?.get(source)) {
             mark_default_ttls(&mut success);
         }
     }

@@ -118,15 +118,21 @@ pub(crate) struct Bucket {
     evicts: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     evicted_keys: Option<u64>,
-    /// The time to live of a key may be a default. Only the description of one bucket has this.
+    /// The time to live of a key may be a default.
     #[serde(skip_serializing_if = "Option::is_none")]
     had_default_ttl: Option<bool>,
 }
 
 impl Bucket {
-    fn with_policy(self, policy: Option<&Policy>) -> Bucket {
+    fn with_policy(self, call: &Call, policy: Option<&Policy>) -> Bucket {
+        let had_default_ttl = counts::had_default_ttl(call, self.default_ttl_ms, policy).then_some(true);
         let evicting = policy.filter(|policy| policy.evicts);
-        Bucket { evicts: evicting.and(Some(true)), evicted_keys: evicting.map(|policy| policy.evicted_keys), ..self }
+        Bucket {
+            evicts: evicting.and(Some(true)),
+            evicted_keys: evicting.map(|policy| policy.evicted_keys),
+            had_default_ttl,
+            ..self
+        }
     }
 }
 
@@ -172,7 +178,8 @@ pub(crate) async fn list(call: &Call, input: Input<(), ListQuery>) -> Result<Wit
     let policies = counts::policies(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
     let describe = |found: (KeyCount, Described)| {
         let policy = policies.get(&found.1.0.name);
-        Bucket { is_protected: protected.contains(&found.1.0.name).then_some(true), ..found.into() }.with_policy(policy)
+        Bucket { is_protected: protected.contains(&found.1.0.name).then_some(true), ..found.into() }
+            .with_policy(call, policy)
     };
     Ok(WithData(data_bytes, Json(Buckets { buckets: found.into_iter().map(describe).collect() })))
 }
@@ -226,7 +233,11 @@ pub(crate) async fn create(
         return Err(Error::ConditionFailed.into());
     }
     let history = history::after_creation(call, &info, is_new, history_ms).await;
-    Ok(Created { is_new, body: (counts::of_bucket(call, &info).await, (info, history)).into() })
+    // The bucket exists by now, so a failed read must not fail the call.
+    let policy =
+        if is_new { None } else { counts::policies(call, [&info.name]).await.unwrap_or_default().remove(&info.name) };
+    let bucket = Bucket::from((counts::of_bucket(call, &info).await, (info, history)));
+    Ok(Created { is_new, body: bucket.with_policy(call, policy.as_ref()) })
 }
 
 pub(crate) async fn describe(call: &Call, input: Input<BucketPath>) -> Result<Json<Bucket>, Refusal> {
@@ -264,9 +275,8 @@ async fn described(call: &Call, name: BucketName) -> Result<Json<Bucket>, Refusa
     let info = buckets::describe(call, name.clone()).await?;
     let is_protected = counts::protected(call, [&name]).await?.contains(&name).then_some(true);
     let policy = counts::policies(call, [&name]).await?.remove(&name);
-    let had_default_ttl = counts::had_default_ttl(call, &info, policy.as_ref()).then_some(true);
     let bucket = Bucket::from((counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?)));
-    Ok(Json(Bucket { is_protected, had_default_ttl, ..bucket }.with_policy(policy.as_ref())))
+    Ok(Json(Bucket { is_protected, ..bucket }.with_policy(call, policy.as_ref())))
 }
 
 /// The result of a change of a bucket's protection.

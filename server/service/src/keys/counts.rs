@@ -51,9 +51,9 @@ pub async fn policies<'a>(
 }
 
 /// Returns whether the time to live of a key may be a default. A cluster of an earlier format does not record that.
-pub fn had_default_ttl(call: &Call, bucket: &BucketInfo, policy: Option<&Policy>) -> bool {
+pub fn had_default_ttl(call: &Call, default_ttl_ms: Option<u64>, policy: Option<&Policy>) -> bool {
     call.backend().access().format() >= FORMAT_WITH_FORKS
-        && (bucket.default_ttl_ms.is_some() || policy.is_some_and(|policy| policy.had_default_ttl))
+        && (default_ttl_ms.is_some() || policy.is_some_and(|policy| policy.had_default_ttl))
 }
 
 /// Returns those of these buckets that are protected. The caller must have checked that it may see them.
