@@ -4,10 +4,9 @@
 //! cost a write no more than one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 
 use bytes::Bytes;
-use interavl::IntervalTree;
+use rb_interval_map::{Interval, IntervalMap};
 
 use crate::machine::{RecentChange, Watch};
 use crate::name::{BucketName, KeyRange};
@@ -22,7 +21,7 @@ pub(super) struct Watches {
 }
 
 /// The ranges of a bucket that reads wait for.
-type Ranges = IntervalTree<Position, BTreeSet<Ticket>>;
+type Ranges = IntervalMap<Position, BTreeSet<Ticket>>;
 
 /// A position between keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,22 +32,26 @@ enum Position {
     End,
 }
 
-fn positions(range: &KeyRange) -> Range<Position> {
+/// Returns `None` for an empty range.
+fn positions(range: &KeyRange) -> Option<Interval<Position>> {
     let before = |key: &Bytes| Position::At(key.clone(), false);
     let start = range.start.as_ref().map_or(Position::At(Bytes::new(), false), before);
-    start..range.end.as_ref().map_or(Position::End, before)
+    let end = range.end.as_ref().map_or(Position::End, before);
+    (start < end).then(|| Interval::new(start, end))
+}
+
+/// Returns the values of the ranges that overlap a key. It allocates only if there are some.
+fn overlapping<'a, P: Ord, V>(ranges: &'a IntervalMap<P, V>, key: &Interval<P>) -> impl Iterator<Item = &'a V> {
+    let found = if ranges.overlaps(key) { ranges.find_all_overlap(key) } else { Vec::new() };
+    found.into_iter().map(|(_, value)| value)
 }
 
 impl Watches {
     /// Lets a read wait.
     pub(super) fn insert(&mut self, ticket: Ticket, group: GroupId, read: Watch) {
-        let range = positions(read.range());
-        if !range.is_empty() {
+        if let Some(range) = positions(read.range()) {
             let ranges = self.ranges.entry(group).or_default().entry(read.bucket().clone()).or_default();
-            match ranges.get_mut(&range) {
-                Some(tickets) => drop(tickets.insert(ticket)),
-                None => drop(ranges.insert(range, [ticket].into())),
-            }
+            ranges.entry(range).or_insert(BTreeSet::new()).insert(ticket);
         }
         self.by_watcher.extend(read.watcher().map(|watcher| ((group, watcher), ticket)));
         self.waiting.insert(ticket, (group, read));
@@ -72,8 +75,8 @@ impl Watches {
         {
             self.by_watcher.remove(&(group, watcher));
         }
-        let range = positions(read.range());
-        if let Some(buckets) = self.ranges.get_mut(&group)
+        if let Some(range) = positions(read.range())
+            && let Some(buckets) = self.ranges.get_mut(&group)
             && let Some(ranges) = buckets.get_mut(read.bucket())
             && let Some(tickets) = ranges.get_mut(&range)
         {
@@ -81,7 +84,7 @@ impl Watches {
             if tickets.is_empty() {
                 ranges.remove(&range);
             }
-            if ranges.iter().next().is_none() {
+            if ranges.is_empty() {
                 buckets.remove(read.bucket());
             }
             if buckets.is_empty() {
@@ -119,8 +122,8 @@ impl Watches {
             let Some(ranges) = buckets.get(&change.bucket) else { continue };
             match change.key() {
                 Some(key) => {
-                    let key = Position::At(key.clone(), false)..Position::At(key.clone(), true);
-                    for (_, tickets) in ranges.iter_overlaps(&key) {
+                    let key = Interval::new(Position::At(key.clone(), false), Position::At(key.clone(), true));
+                    for tickets in overlapping(ranges, &key) {
                         // The reads of a range are found together, so a large write adds them only once.
                         if tickets.first().is_some_and(|first| !found.contains(first)) {
                             found.extend(tickets);
@@ -148,6 +151,71 @@ impl Watches {
     pub(super) fn forget_group(&mut self, group: GroupId) {
         for ticket in self.all_of(group, |_| true) {
             self.remove(ticket);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::cmp::Ordering;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    thread_local! {
+        static COMPARISONS: Cell<usize> = const { Cell::new(0) };
+    }
+
+    #[derive(PartialEq, Eq)]
+    struct Counted(u32);
+
+    impl Ord for Counted {
+        fn cmp(&self, other: &Self) -> Ordering {
+            COMPARISONS.set(COMPARISONS.get() + 1);
+            self.0.cmp(&other.0)
+        }
+    }
+
+    impl PartialOrd for Counted {
+        fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+            Some(self.cmp(other))
+        }
+    }
+
+    /// Some interval trees visit every range that begins before the key.
+    #[test]
+    fn a_change_is_compared_with_few_of_the_other_ranges() {
+        let at = |key| Interval::new(Counted(key), Counted(key + 1));
+        let mut ranges = IntervalMap::new();
+        for key in (0..10_000).step_by(2) {
+            ranges.insert(at(key), ());
+        }
+        for key in 0..10_000 {
+            COMPARISONS.set(0);
+            assert_eq!(overlapping(&ranges, &at(key)).count(), usize::from(key % 2 == 0));
+            assert!(COMPARISONS.get() < 300, "{} comparisons for {key}", COMPARISONS.get());
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn all_ranges_of_a_key_are_found(steps in prop::collection::vec((0..24_u8, 1..6_u8, 0..30_u8), 400)) {
+            let mut ranges = IntervalMap::new();
+            let mut model = BTreeSet::new();
+            for (start, length, key) in steps {
+                let bounds = (start, start + length);
+                let range = Interval::new(start, start + length);
+                if model.insert(bounds) {
+                    ranges.entry(range).or_insert(bounds);
+                } else {
+                    prop_assert_eq!(ranges.remove(&range), model.take(&bounds));
+                }
+                let found = BTreeSet::from_iter(overlapping(&ranges, &Interval::new(key, key + 1)));
+                prop_assert_eq!(found, model.iter().filter(|(start, end)| (*start..*end).contains(&key)).collect());
+                prop_assert!(ranges.iter().map(|(_, bounds)| bounds).eq(&model));
+            }
         }
     }
 }
