@@ -56,6 +56,13 @@ def leader_of(nodes: list[Node]) -> str:
     return str(json.loads(send(nodes[0].address, "GET", "status/leader")[0])).replace(":8300", ":8500")
 
 
+def has_leader(nodes: list[Node]) -> bool:
+    try:
+        return bool(leader_of(nodes))
+    except OSError:
+        return False
+
+
 def fill(nodes: list[Node]) -> None:
     value = base64.b64encode(b"x" * VALUE_BYTES).decode()
     for first in range(0, KEYS, 50):
@@ -84,7 +91,7 @@ class ConsulApi(speed.Benchmark):
             for node in nodes:
                 cleanup.callback(node.kill)
                 node.start()
-            processes.wait_until(partial(leader_of, nodes), 60, "the start of Consul")
+            processes.wait_until(partial(has_leader, nodes), 60, "the start of Consul")
             yield nodes
 
     def rate(self, nodes: list[Node], row: str) -> float:
