@@ -32,6 +32,7 @@ fn a_founder_that_lost_its_disk_stops_and_joins_again() {
         assert_eq!(cluster.wait_for_exit(2, TIMEOUT), Some(5));
         let printed = cluster.log(2);
         assert!(printed.contains("node 3 lost its data directory") && printed.contains("drey remove"), "{printed}");
+        assert!(printed.contains("try: the same command, with --replace-lost"), "{printed}");
 
         // With n3 down, the cluster needs both other members.
         let (code, printed) = cluster.refused(0, &["remove", "n2"]);
