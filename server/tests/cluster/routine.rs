@@ -42,7 +42,9 @@ impl Operated {
 
     fn configure(&self, node: usize, settings: &str) {
         self.home.write("drey.yaml", settings);
-        self.drey(node, "config reload").done();
+        let reloaded = self.drey(node, "config reload");
+        assert_eq!((reloaded.code, reloaded.err.lines().count()), (Some(0), 1), "{reloaded:?}");
+        assert!(reloaded.err.starts_with(&format!("only n{} has read its file again: ", node + 1)), "{reloaded:?}");
     }
 
     fn http(&self, node: usize) -> Client {
