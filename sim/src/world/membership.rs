@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use drey_core::operation::{Command, Operation};
-use drey_core::system::SystemWrite;
+use drey_core::system::{SystemWrite, Vote};
 use drey_core::{GroupId, Incarnation, NodeId};
 
 use super::{Power, World};
@@ -352,11 +352,20 @@ impl World {
             // Other members are down. The removal is possible once they are back.
             self.clients.borrow_mut().removal_refused = false;
             self.clients.borrow_mut().add_task(Task::System(SystemWrite::Leave { member: id }));
-        } else if refused {
+        } else if refused || self.may_wait_for_lost_learner(id) {
             self.finish_leave(now_ms);
         } else if !will_read_members {
             self.clients.borrow_mut().add_task(Task::Members);
         }
+    }
+
+    /// A running voter stays until its successor has the data. If that one has lost its disk, only its
+    /// removal ends the wait.
+    fn may_wait_for_lost_learner(&self, id: NodeId) -> bool {
+        let clients = self.clients.borrow();
+        let member = |id| clients.members.as_ref()?.get(id);
+        member(id).is_some_and(|member| member.leaving.is_some())
+            && self.operator.lost.and_then(|(_, lost)| member(lost)).is_some_and(|lost| lost.vote == Vote::Waits)
     }
 
     /// Repeats the join request of a node that has left, as if it had been delayed in the network.
