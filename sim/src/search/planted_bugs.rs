@@ -100,7 +100,7 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::ImportRepeatsSteps, "an importing bucket takes only the next step of its import", 0),
     (ExtraMutation::DefaultTtlEvicted, "only keys with a client's time to live are evicted", 13),
     (ExtraMutation::HeldLockAcquired, "no lock has two sessions", 3),
-    (ExtraMutation::LockDelayIgnored, "limits hold as they are documented", 16),
+    (ExtraMutation::LockDelayIgnored, "nobody gets a lock within its delay", 16),
 ];
 
 /// A planted bug with a mutation of either type.

@@ -10,7 +10,7 @@ use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Outcome};
 use drey_core::operation::{ExtendedWrite, KeyValue, TransactionOp, TransactionResult};
 
 use super::keyspaces::{of_ops, outcome, write};
-use crate::drills::client::{DrillClient, Stop, broken, ensure, key, put};
+use crate::drills::client::{DrillClient, Stop, broken, ensure, key, put, violated};
 
 const FLAGS: u64 = u64::MAX;
 
@@ -61,7 +61,9 @@ pub(super) fn lock_sessions(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 
     write(client, KeyspaceWrite::Revoke { id: 1 })?;
     let result = apply(client, &[(Guard::Always, Action::Delete), set(Locking::Acquire(2))])?;
-    ensure("nobody gets a lock within its delay", result.1 == Some(Unmet::LockDelay), result)?;
+    if result.1 != Some(Unmet::LockDelay) {
+        return Err(violated("nobody gets a lock within its delay", format!("{result:?}")));
+    }
     let (found, _) = apply(client, &[(Guard::Exists(true), Action::Read)])?;
     let is_released = |it: &&KeyValue| it.lease == 0 && it.attributes.flags == FLAGS && it.entry.value == "second";
     let version =
