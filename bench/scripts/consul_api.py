@@ -15,6 +15,7 @@ import base64
 import contextlib
 import http.client
 import json
+import os
 import pathlib
 import re
 import resource
@@ -125,10 +126,12 @@ class ConsulApi(speed.Benchmark):
                 shape = "recurse&" if number % 2 else ""
                 query.sendall(f"GET /v1/kv/idle/{number}/?{shape}index={index} HTTP/1.1\r\nhost: drey\r\n\r\n".encode())
                 replies.register(query, select.POLLIN)
+                # A node closes new connections if too many wait for it to read their first bytes.
+                time.sleep(0.0004)
             time.sleep(1)
             rate = self.rate(nodes, "puts")
             if ended := replies.poll(0):
-                sys.exit(f"{len(ended)} queries have not waited")
+                sys.exit(f"{len(ended)} queries have not waited: {os.read(ended[0][0], 1_000)!r}")
         time.sleep(1)
         return rate
 
