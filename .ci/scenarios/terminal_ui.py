@@ -169,7 +169,7 @@ def test_cluster_views(top, is_wide):
     top.until(lambda _: top.selected().startswith("n2"), "arrows and j and k select a row")
     top.press("enter")
     top.until_title("node n2")
-    top.until_text("address", "writes", "memory", "running for")
+    top.until_text("address", "writes", "memory", "uptime")
     top.save("node")
     top.press("escape")
     top.until_title("nodes")
@@ -189,7 +189,7 @@ def test_cluster_views(top, is_wide):
     top.until_title("nodes")
 
     top.go("stats", "statistics")
-    top.until_text("write p99", "CPU time", "at most")
+    top.until_text("write p99", "CPU time", "peak")
     top.save("stats")
     check(True, "nodes, groups and statistics")
 

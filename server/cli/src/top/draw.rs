@@ -8,7 +8,7 @@ use ratatui_core::style::{Color, Style};
 use ratatui_core::text::{Line, Span};
 
 use super::app::App;
-use super::paint::{bars, put_line, put_right};
+use super::paint::{bars, put, put_line, put_right};
 use super::prompt::{Prompt, PromptKind};
 use super::theme::{BAD, GOOD, KEY, QUIET, TITLE, WARNING};
 use super::views::{Content, View, findings, statistics};
@@ -56,8 +56,11 @@ fn summary(app: &App, area: Rect, buffer: &mut Buffer) {
     let end = put_line(buffer, area, (area.x, area.y), &Line::from(spans));
     let (words, style) = health(app);
     let clock = formats::clock(drey_io::runtime::now().wall_ms);
-    let right = Line::from(vec![Span::styled(words, style), Span::styled(format!("  {clock}"), QUIET)]);
-    put_right(buffer, area, area.y, end, &right);
+    let clock = Line::styled(format!("  {clock}"), QUIET);
+    // A long summary of a finding is shortened, because a missing one would look like good health.
+    let room = area.right().saturating_sub(end + 2 + clock.width() as u16);
+    put(buffer, area, (end + 2, area.y), room, true, &Span::styled(words, style));
+    put_right(buffer, area, area.y, end, &clock);
 }
 
 /// Returns the most serious problem of the cluster, or `all is well`.

@@ -1,5 +1,7 @@
 //! Drawing functions that several views use.
 
+use std::borrow::Cow;
+
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
@@ -23,6 +25,18 @@ pub(super) fn put(buffer: &mut Buffer, area: Rect, (x, y): (u16, u16), width: u1
     }
     let free = width - text_width as u16;
     buffer.set_stringn(if is_right { x + free } else { x }, y, &text.content, usize::from(width), text.style);
+}
+
+/// Replaces the middle of a text with an ellipsis, if it is wider than `width`.
+pub(super) fn without_middle(text: &str, width: u16) -> Cow<'_, str> {
+    let fits = |part: &str, width: u16| Span::raw(part).width() <= width.into();
+    if fits(text, width) {
+        return text.into();
+    }
+    let cuts = || text.char_indices().map(|(at, _)| at);
+    let start = cuts().map(|at| &text[..at]).take_while(|start| fits(start, width.saturating_sub(1) / 2)).last();
+    let end = cuts().rev().map(|at| &text[at..]).take_while(|end| fits(end, width / 2)).last();
+    format!("{}…{}", start.unwrap_or_default(), end.unwrap_or_default()).into()
 }
 
 /// Draws a line up to the end of the area. Returns the next free column.
@@ -78,6 +92,13 @@ mod tests {
         put(&mut buffer, area, (0, 2), 8, false, &Span::raw("outside"));
         put(&mut buffer, area, (8, 0), 1, false, &Span::raw("outside"));
         assert_eq!(drawn(&buffer), ["  ab ab…", "größer  "]);
+    }
+
+    #[test]
+    fn long_names_keep_both_ends() {
+        assert_eq!(without_middle("users/alice", 11), "users/alice");
+        assert_eq!(without_middle("users/alice", 10), "user…alice");
+        assert_eq!(without_middle("日本語の名前", 7), "日…前");
     }
 
     #[test]

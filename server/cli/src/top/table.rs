@@ -9,7 +9,7 @@ use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
 use ratatui_core::text::Span;
 
-use super::paint::put;
+use super::paint::{put, without_middle};
 use super::theme::{QUIET, SELECTED, TITLE};
 
 /// The space between two columns.
@@ -26,6 +26,8 @@ pub(super) struct Column {
     pub(super) width: u16,
     /// Whether the column is aligned to the right.
     pub(super) is_number: bool,
+    /// Whether a long cell loses its middle. Names often differ only at their ends.
+    is_name: bool,
     /// 0 if the column is always shown. Otherwise, the columns with the highest rank are omitted
     /// first.
     pub(super) rank: u8,
@@ -33,11 +35,15 @@ pub(super) struct Column {
 
 impl Column {
     pub(super) const fn text(name: &'static str, width: u16, rank: u8) -> Column {
-        Column { name, width, is_number: false, rank }
+        Column { name, width, is_number: false, is_name: false, rank }
+    }
+
+    pub(super) const fn name(name: &'static str, width: u16, rank: u8) -> Column {
+        Column { is_name: true, ..Column::text(name, width, rank) }
     }
 
     pub(super) const fn number(name: &'static str, width: u16, rank: u8) -> Column {
-        Column { name, width, is_number: true, rank }
+        Column { is_number: true, ..Column::text(name, width, rank) }
     }
 }
 
@@ -260,7 +266,8 @@ impl Table {
             let mut x = area.x;
             for (index, width) in &widths {
                 let (Some(column), Some(cell)) = (self.columns.get(*index), row.cells.get(*index)) else { continue };
-                put(buffer, area, (x, line), *width, column.is_number, &Span::styled(&cell.text, cell.style));
+                let text = if column.is_name { without_middle(&cell.text, *width) } else { cell.text.as_str().into() };
+                put(buffer, area, (x, line), *width, column.is_number, &Span::styled(text, cell.style));
                 x += width + GAP;
             }
             if Some(&row.id) == state.selected.as_ref() {
@@ -281,13 +288,19 @@ impl Table {
             let name = column.name.len() + 1;
             let natural = u16::try_from(widest.max(name)).unwrap_or(u16::MAX).max(column.width);
             // Limit long keys, so that there is space for the values.
-            (index, if column.is_number || index + 1 == self.columns.len() { natural } else { natural.min(width / 2) })
+            let limit = if column.is_name && column.rank > 0 { column.width.max(width / 4) } else { width / 2 };
+            (index, if column.is_number || index + 1 == self.columns.len() { natural } else { natural.min(limit) })
         };
         let mut widths: Vec<(usize, u16)> = self.columns.iter().enumerate().map(natural).collect();
         let last = self.columns.len().saturating_sub(1);
+        // An optional column is omitted rather than cut.
+        let rest_min = match self.columns.last() {
+            Some(column) if column.rank == 0 => column.width.max(REST_MIN),
+            _ => u16::MAX,
+        };
         let needed = |widths: &[(usize, u16)]| {
             let of_column = |(index, width): &(usize, u16)| {
-                u32::from(if *index == last { (*width).min(REST_MIN) } else { *width }) + u32::from(GAP)
+                u32::from(if *index == last { (*width).min(rest_min) } else { *width }) + u32::from(GAP)
             };
             widths.iter().map(of_column).sum::<u32>().saturating_sub(GAP.into())
         };
@@ -342,6 +355,15 @@ mod tests {
         assert_eq!(fits(30), [(0, 6), (1, 8), (3, 11)]);
         assert_eq!(fits(20), [(0, 6), (3, 11)]);
         assert_eq!(fits(5), [(0, 2), (3, 1)]);
+    }
+
+    #[test]
+    fn the_last_column_keeps_its_minimum_and_an_optional_one_is_never_cut() {
+        const CALL: &[Column] = &[Column::text("NODE", 6, 1), Column::text("CALL", 20, 0)];
+        const ADDRESS: &[Column] = &[Column::text("NODE", 6, 0), Column::text("ADDRESS", 15, 1)];
+        let fits = |columns| Table { columns, ..table(&[]) }.widths(&[], 22);
+        assert_eq!(fits(CALL), [(1, 20)]);
+        assert_eq!(fits(ADDRESS), [(0, 6)]);
     }
 
     #[test]

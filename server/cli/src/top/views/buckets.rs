@@ -8,11 +8,11 @@ use crate::top::table::{Cell, Column, Row, Table};
 use crate::top::theme::QUIET;
 
 const COLUMNS: &[Column] = &[
-    Column::text("BUCKET", 12, 0),
+    Column::name("BUCKET", 12, 0),
     Column::number("KEYS", 10, 0),
     Column::number("SIZE", 10, 0),
     Column::number("LIMIT", 10, 2),
-    Column::number("KEYS EXPIRE", 11, 2),
+    Column::number("DEFAULT TTL", 11, 2),
     Column::number("GROUP", 5, 1),
 ];
 

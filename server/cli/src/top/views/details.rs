@@ -55,7 +55,7 @@ fn gone(what: &str) -> Vec<Line<'static>> {
 fn node(cluster: &Cluster, name: &str, width: usize) -> Vec<Line<'static>> {
     let Some(member) = cluster.members().iter().find(|member| member.name == name) else { return gone("node") };
     let view = cluster.view_of(name);
-    let (state, style) = nodes::state(member, view);
+    let (state, style) = nodes::state(cluster, member);
     let mut lines = vec![
         styled("state", state, style),
         fact("address", &member.address),
@@ -63,8 +63,7 @@ fn node(cluster: &Cluster, name: &str, width: usize) -> Vec<Line<'static>> {
         fact("leads", format!("{} of {} groups", member.leader_count, cluster.groups().len())),
     ];
     if let Some(step) = cluster.series.latest_of(name).filter(|_| member.reachable) {
-        let latencies =
-            |p50, p99| format!("half within {}, 99 % within {}", formats::latency(p50), formats::latency(p99));
+        let latencies = |p50, p99| format!("p50 {}, p99 {}", formats::latency(p50), formats::latency(p99));
         let rates = |rate, p50, p99| match rate {
             0.0 => "none".to_owned(),
             rate => format!("{}/s, {}", formats::rate(rate), latencies(p50, p99)),
@@ -74,7 +73,7 @@ fn node(cluster: &Cluster, name: &str, width: usize) -> Vec<Line<'static>> {
             fact("writes", rates(step.writes, step.write_p50_us, step.write_p99_us)),
             fact("errors", format!("{}/s", formats::rate(step.failures))),
             fact("clients", format_count(step.connections)),
-            fact("processor", format!("{} of one", formats::cpu(step.cpu))),
+            fact("CPU", format!("{} of a core", formats::cpu(step.cpu))),
         ]);
     }
     let Some(view) = view else {
@@ -82,7 +81,7 @@ fn node(cluster: &Cluster, name: &str, width: usize) -> Vec<Line<'static>> {
         lines.push(Line::styled("Nothing else is known while the node does not answer.", QUIET));
         return lines;
     };
-    lines.extend([fact("memory", format_bytes(view.memory_bytes)), fact("files", format_bytes(view.disk_bytes))]);
+    lines.extend([fact("memory", format_bytes(view.memory_bytes)), fact("disk used", format_bytes(view.disk_bytes))]);
     if let Some(disk) = &view.disk_space {
         let reserve = match disk.reserve_bytes {
             0 => String::new(),
@@ -94,7 +93,7 @@ fn node(cluster: &Cluster, name: &str, width: usize) -> Vec<Line<'static>> {
     }
     let reason = if view.runtime_reason.is_empty() { String::new() } else { format!(": {}", view.runtime_reason) };
     lines.extend([
-        fact("running for", format_duration(view.uptime_ms)),
+        fact("uptime", format_duration(view.uptime_ms)),
         fact("version", format!("{}, data format {}", view.version, member.format)),
     ]);
     lines.extend(long("runtime", &format!("{} shards on {}{reason}", view.shards, view.runtime), width));

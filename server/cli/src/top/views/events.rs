@@ -10,20 +10,20 @@ use crate::top::theme::{BAD, QUIET, WARNING};
 
 const LOG_COLUMNS: &[Column] = &[
     Column::text("TIME", 8, 0),
-    Column::text("NODE", 6, 0),
+    Column::name("NODE", 6, 1),
     Column::text("LEVEL", 5, 1),
     Column::text("MESSAGE", 20, 0),
 ];
 
 const CALL_COLUMNS: &[Column] = &[
     Column::text("TIME", 8, 1),
-    Column::text("NODE", 6, 2),
+    Column::name("NODE", 6, 2),
     Column::number("TOOK", 8, 0),
     Column::text("RESULT", 8, 0),
-    Column::text("BUCKET", 10, 3),
+    Column::name("BUCKET", 10, 3),
     Column::text("CLIENT", 30, 4),
     Column::text("PROTOCOL", 8, 5),
-    Column::text("CALL", 28, 0),
+    Column::name("CALL", 28, 0),
 ];
 
 pub(super) fn logs(events: &Events) -> Table {

@@ -12,13 +12,29 @@ const LABEL_WIDTH: usize = 7;
 fn lines_of(finding: &Finding, width: usize) -> Vec<Line<'static>> {
     let wrapped = |label: &'static str, text: &str| {
         let labels = std::iter::once(label).chain(std::iter::repeat(""));
-        let parts = value::lines(text.as_bytes(), ValueFormat::Text, width.saturating_sub(LABEL_WIDTH));
+        let parts = wrap_words(text, width.saturating_sub(LABEL_WIDTH));
         let line =
             |(part, label)| Line::from(vec![Span::styled(format!("{label:<LABEL_WIDTH$}"), QUIET), Span::raw(part)]);
         parts.into_iter().zip(labels).map(line).collect::<Vec<_>>()
     };
-    let head = Line::styled(finding.summary.clone(), if finding.is_notice { QUIET } else { WARNING });
-    [vec![head], wrapped("  why:", &finding.evidence), wrapped("  try:", &finding.next)].concat()
+    let style = if finding.is_notice { QUIET } else { WARNING };
+    let head = wrap_words(&finding.summary, width).into_iter().map(|line| Line::styled(line, style)).collect();
+    [head, wrapped("  why:", &finding.evidence), wrapped("  try:", &finding.next)].concat()
+}
+
+/// Breaks a sentence at its spaces. Only a word that is longer than a line is split.
+fn wrap_words(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split(' ').flat_map(|word| value::lines(word.as_bytes(), ValueFormat::Text, width)) {
+        match lines.last_mut() {
+            Some(line) if Span::raw(line.as_str()).width() + Span::raw(&word).width() < width => {
+                line.push(' ');
+                line.push_str(&word);
+            }
+            _ => lines.push(word),
+        }
+    }
+    lines
 }
 
 pub(super) fn all(cluster: &Cluster, width: usize) -> Vec<Line<'static>> {
@@ -41,4 +57,15 @@ pub(in crate::top) fn brief(cluster: &Cluster, width: usize, room: usize) -> Vec
         lines.last_mut().into_iter().for_each(|last| *last = Line::styled("There is more: see :findings", QUIET));
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sentences_break_between_words() {
+        assert_eq!(wrap_words("run drey backup status", 11), ["run drey", "backup", "status"]);
+        assert_eq!(wrap_words("in a-long-bucket now", 9), ["in", "a-long-bu", "cket now"]);
+    }
 }

@@ -12,7 +12,7 @@ const LAG_NORMAL_MAX: u64 = 1_000;
 
 const COLUMNS: &[Column] = &[
     Column::number("GROUP", 5, 0),
-    Column::text("LEADER", 8, 0),
+    Column::name("LEADER", 8, 0),
     Column::number("TERM", 10, 2),
     Column::number("COMMITTED", 12, 0),
     Column::text("CONTENT", 14, 1),

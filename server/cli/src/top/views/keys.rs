@@ -13,7 +13,7 @@ use crate::top::theme::QUIET;
 use crate::top::value::{self, ValueFormat};
 
 const COLUMNS: &[Column] = &[
-    Column::text("KEY", 16, 0),
+    Column::name("KEY", 16, 0),
     Column::number("SIZE", 9, 1),
     Column::number("VERSION", 8, 3),
     Column::number("EXPIRES IN", 10, 2),

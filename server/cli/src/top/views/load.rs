@@ -11,20 +11,20 @@ use crate::top::theme::{BAD, QUIET};
 const SLOW_COLUMNS: &[Column] = &[
     Column::number("TOOK", 8, 0),
     Column::text("TIME", 8, 1),
-    Column::text("NODE", 6, 2),
+    Column::name("NODE", 6, 2),
     Column::text("RESULT", 8, 5),
-    Column::text("BUCKET", 10, 3),
+    Column::name("BUCKET", 10, 3),
     Column::text("CLIENT", 30, 4),
     Column::text("SPENT IN", 22, 2),
-    Column::text("CALL", 24, 0),
+    Column::name("CALL", 28, 0),
 ];
 
 const KEY_COLUMNS: &[Column] =
-    &[Column::number("CALLS/S", 8, 0), Column::text("BUCKET", 12, 1), Column::text("KEY", 20, 0)];
+    &[Column::number("CALLS/S", 8, 0), Column::name("BUCKET", 12, 1), Column::name("KEY", 20, 0)];
 
 const CLIENT_COLUMNS: &[Column] = &[
     Column::number("CALLS/S", 8, 0),
-    Column::text("BUCKET", 12, 1),
+    Column::name("BUCKET", 12, 1),
     Column::text("PROTOCOL", 8, 2),
     Column::text("CLIENT", 20, 0),
 ];
@@ -33,7 +33,7 @@ const SIZE_COLUMNS: &[Column] = &[
     Column::number("SIZE", 10, 0),
     Column::number("ELEMENTS", 10, 2),
     Column::text("TYPE", 6, 1),
-    Column::text("KEY", 20, 0),
+    Column::name("KEY", 20, 0),
 ];
 
 fn table<T>(columns: &'static [Column], items: Option<&[T]>, row: impl Fn(&T) -> Option<Row>, empty: &str) -> Table {

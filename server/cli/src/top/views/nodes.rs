@@ -1,6 +1,6 @@
 //! The table of members, with their state and their activity.
 
-use drey_client::proto::{Member, StatusResponse, member::Role};
+use drey_client::proto::{Member, member::Role};
 use drey_service::text::numbers::format_bytes;
 
 use crate::live::cluster::Cluster;
@@ -9,12 +9,12 @@ use crate::top::table::{Cell, Column, Row, Table};
 use crate::top::theme::{BAD, GOOD, QUIET, WARNING};
 
 const COLUMNS: &[Column] = &[
-    Column::text("NODE", 6, 0),
+    Column::name("NODE", 6, 0),
     Column::text("STATE", 9, 0),
     Column::number("LEADS", 5, 1),
     Column::number("READS/S", 8, 0),
     Column::number("WRITES/S", 8, 0),
-    Column::number("READ P99", 8, 4),
+    Column::number("READ P99", 8, 5),
     Column::number("WRITE P99", 9, 4),
     Column::number("CPU", 5, 2),
     Column::number("MEMORY", 9, 3),
@@ -22,7 +22,7 @@ const COLUMNS: &[Column] = &[
     Column::number("CLIENTS", 7, 6),
     Column::text("ROLE", 8, 7),
     Column::text("VERSION", 7, 8),
-    Column::text("ADDRESS", 15, 2),
+    Column::text("ADDRESS", 15, 6),
 ];
 
 pub(super) fn table(cluster: &Cluster) -> Table {
@@ -41,7 +41,7 @@ fn row(cluster: &Cluster, member: &Member) -> Row {
     let bytes = |bytes: Option<u64>| number(bytes.map(|bytes| bytes as f64), |bytes| format_bytes(bytes as u64));
     let free = view.and_then(|view| view.disk_space.as_ref());
     // Without a connection, the last known state may be outdated.
-    let (state, style) = if cluster.connection_error.is_some() { ("unknown", QUIET) } else { state(member, view) };
+    let (state, style) = if cluster.connection_error.is_some() { ("unknown", QUIET) } else { state(cluster, member) };
     Row::new(
         member.name.clone(),
         vec![
@@ -64,16 +64,19 @@ fn row(cluster: &Cluster, member: &Member) -> Row {
 }
 
 /// Returns the state of a member, with its color.
-pub(super) fn state(member: &Member, view: Option<&StatusResponse>) -> (&'static str, ratatui_core::style::Style) {
+pub(super) fn state(cluster: &Cluster, member: &Member) -> (&'static str, ratatui_core::style::Style) {
+    let view = cluster.view_of(&member.name);
     let level = view.and_then(|view| view.disk_space.as_ref()).map(|space| space.level.as_str());
-    let has_finding = |kind: &str| view.is_some_and(|view| view.findings.iter().any(|finding| finding.kind == kind));
+    let mut warnings = cluster.findings();
+    warnings.retain(|finding| finding.member == member.name && !finding.is_notice);
     match (member.reachable, member.role(), level) {
         (false, ..) => ("gone", BAD),
         (_, Role::Leaving, _) => ("leaving", WARNING),
         (_, Role::Learner, _) => ("joining", WARNING),
         (_, _, Some("exhausted")) => ("disk full", BAD),
         (_, _, Some("low")) => ("disk low", WARNING),
-        _ if has_finding("slow_disk") => ("slow disk", WARNING),
+        _ if warnings.iter().any(|finding| finding.kind == "slow_disk") => ("slow disk", WARNING),
+        _ if !warnings.is_empty() => ("warning", WARNING),
         _ => ("alive", GOOD),
     }
 }

@@ -77,7 +77,7 @@ impl Chart {
         let title = Line::from(vec![Span::raw(format!("{} ", self.name)), Span::styled((self.format)(now), TITLE)]);
         let end = put_line(buffer, area, (area.x, area.y), &title);
         if max > 0.0 {
-            put_right(buffer, area, area.y, end, &Line::styled(format!("at most {}", (self.format)(max)), QUIET));
+            put_right(buffer, area, area.y, end, &Line::styled(format!("peak {}", (self.format)(max)), QUIET));
         }
         // Leave a line free below the chart, if there is enough space, so that charts do not touch.
         let gap = u16::from(area.height > 4);
