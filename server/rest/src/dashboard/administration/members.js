@@ -1,5 +1,6 @@
 // The members of the cluster: the table, and the dialogs to add, remove and promote members.
 
+import { stateWithFindings } from "../overview/nodes.js";
 import { get, send } from "../parts/api.js";
 import { caller } from "../parts/caller.js";
 import { dialog, field } from "../parts/dialog.js";
@@ -15,17 +16,18 @@ const TRANSFER_REQUESTS_MAX = 20;
 
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
-export function memberTable(cluster) {
+export function memberTable({ cluster, nodes, findings }) {
+  const state = (member) => {
+    const node = nodes.find(({ name }) => name === member.name)?.node;
+    const { level, word, why } = stateWithFindings({ member, node }, findings);
+    return h("span", { class: `state ${level}`, title: why }, word);
+  };
   const row = (member) =>
     h(
       "tr",
       { "data-key": member.name },
       h("td", {}, h("span", { class: "name" }, member.name), h("span", { class: "note" }, ` ${member.address}`)),
-      h(
-        "td",
-        {},
-        member.reachable ? h("span", { class: "state good" }, "alive") : h("span", { class: "state bad" }, "gone"),
-      ),
+      h("td", {}, state(member)),
       h("td", { class: "optional" }, member.role),
       h("td", { class: "number optional" }, counted(member.leader_count, "group")),
       caller.is_administrator && h("td", { class: "actions" }, actions(member, cluster)),
@@ -64,7 +66,7 @@ function transfer({ name }, { groups }) {
   const progress = h(
     "p",
     { class: "note", role: "status" },
-    "After about ten seconds, the nodes begin to spread the leaders evenly again.",
+    "The node keeps these groups until their next election, for example until it restarts.",
   );
   const choice = h(
     "select",

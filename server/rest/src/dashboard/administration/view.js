@@ -33,17 +33,17 @@ export function open(main, signal) {
     const may = caller.is_administrator;
     const options = { signal };
     const [seen, kept, known] = await Promise.all([
-      get("cluster", options),
+      get("v1/overview", { query: { since_ms: Date.now() }, signal }),
       may && get("v1/snapshots", options),
       may && get("v1/tokens", options),
     ]);
-    cluster = seen;
-    render(members, memberTable(cluster));
+    cluster = seen.cluster;
+    render(members, memberTable(seen));
     if (!may) return;
     tokens = known.tokens;
     render(snapshots, snapshotTable(kept.snapshots));
     render(identities, tokenTable(tokens));
-    render(backup, backupState(cluster.backup));
+    render(backup, backupState(seen.backup));
   };
 
   const refreshPolicies = async () => {

@@ -22,13 +22,17 @@ function disk({ disk_bytes, free_bytes, disk_space }) {
   ];
 }
 
-function row({ member, node, lag_entries: lag, activity }, seenBy, findings) {
+/** Returns the state of a member. A member with findings is not shown as healthy. */
+export function stateWithFindings({ member, node }, findings) {
   const warnings = findings.filter((finding) => finding.member === member.name && !finding.is_notice);
   const state = stateOf({ member, node });
-  if (state.level === "good" && warnings.length > 0) {
-    const why = warnings.map((finding) => finding.summary).join("; ");
-    Object.assign(state, { level: "warn", word: counted(warnings.length, "warning"), why });
-  }
+  if (state.level !== "good" || warnings.length === 0) return state;
+  const why = warnings.map((finding) => finding.summary).join("; ");
+  return { ...state, level: "warn", word: counted(warnings.length, "warning"), why };
+}
+
+function row({ member, node, lag_entries: lag, activity }, seenBy, findings) {
+  const state = stateWithFindings({ member, node }, findings);
   const usage = node?.metadata;
   const cpu = activity?.steps.at(-1)?.cpu;
   const name =

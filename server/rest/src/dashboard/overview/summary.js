@@ -48,7 +48,7 @@ function assess(nodes, groups, findings) {
 
 export function describeBackup(backup) {
   const age = duration(Math.max(1, Math.ceil(backup.age_ms / 1000)) * 1000);
-  const state = backup.latest_ms ? `has all writes up to ${age} ago` : "has no complete copy that the nodes know of";
+  const state = backup.latest_ms ? `has all writes up to ${age} ago` : "has no full backup that the nodes know of";
   const sentences = [
     `The backup in ${backup.place} ${state}.`,
     backup.problem && `Problem: ${backup.problem}.`,
