@@ -1,5 +1,7 @@
 //! Reads the frames of a link that a peer has opened, and passes their messages to the shards.
 
+use std::io::ErrorKind;
+
 use bytes::{Bytes, BytesMut};
 use drey_core::internal::Envelope;
 use drey_core::placement::shard_of;
@@ -49,10 +51,15 @@ pub(super) async fn read_frames(
                 decoding = Some(deliver_bulky(handle, from, message)?);
             }
         }
-        let read = read.read(&mut landing).await.map_err(|error| error.to_string())?;
-        if read == 0 {
-            return Err("closed by the peer".into());
-        }
+        // Peers close links whenever they restart or change their format. The outgoing link reports a lost peer.
+        let read = match read.read(&mut landing).await {
+            Ok(0) => return Ok(()),
+            Ok(read) => read,
+            Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
+                return Ok(());
+            }
+            Err(error) => return Err(error.to_string()),
+        };
         buffer.extend_from_slice(&landing[..read]);
         handle.metrics.peer_traffic.received_bytes.add(read as u64);
         // A faulty peer that never stops sending must not block the executor.

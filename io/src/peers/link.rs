@@ -127,6 +127,9 @@ impl PeerLink {
     }
 }
 
+/// A node that joins opens its port only after it has become a member. Until then, a refusal is no fault.
+const LISTENS_WITHIN: Duration = Duration::from_secs(5);
+
 /// Connects to the peer, and reconnects when the link breaks.
 async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
     let peer = &link.peer;
@@ -135,6 +138,7 @@ async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
     let mut rotation = AddressRotation::default();
     // The last error that was logged for each address.
     let mut errors = BTreeMap::new();
+    let began = Instant::now();
     loop {
         let others = handle.node.shared.peer_addresses.of(id).await;
         let address = rotation.next(&peer.address, others.iter().map(String::as_str));
@@ -164,8 +168,9 @@ async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
                 if failed.is_gone {
                     handle.push(Input::PeerGone(id));
                 }
+                let is_expected = error.is_temporary || error.refused && began.elapsed() < LISTENS_WITHIN;
                 // Each error is logged once, not at every attempt.
-                if !error.is_temporary && errors.get(address) != Some(&error.why) {
+                if !is_expected && errors.get(address) != Some(&error.why) {
                     tracing::warn!(peer = peer.name, address, error = error.why, "cannot connect to a peer");
                     errors.insert(address.to_owned(), error.why);
                 }
@@ -372,7 +377,11 @@ async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) 
         .await
         .map_err(|error| error.to_string())?;
     stream.flush().await.map_err(|error| error.to_string())?;
-    judged.map_err(|error| error.to_string())?;
+    match judged {
+        // This is a usual step of a join. The peer connects again once this node has dialed it.
+        Err(HandshakeError::Unverified(_)) => return Ok(()),
+        judged => judged.map_err(|error| error.to_string())?,
+    }
     if !shared.awaited_founders.have_all_accepted() {
         // The peer may wait for the founders as well, so it has got its answer.
         return Ok(());
