@@ -5,11 +5,12 @@ use std::fmt::Write;
 use drey_core::internal::access;
 use drey_core::internal::small_limits;
 use drey_core::limits;
+use drey_io::internal::MemoryPlan;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use drey_service::internal::{EtcdLimits, USUAL_BYTES_MAX};
 use drey_service::text::numbers::{format_bytes, format_count};
 
-use Max::{Bytes, Count, Words};
+use Max::{Bytes, Count, OfMemory, Setting, Words};
 
 const INTRODUCTION: &str = "\
 # Limits
@@ -23,13 +24,48 @@ While a cluster has a member of an earlier release, a value can have 1.5 MiB, an
 The limits for connections, calls and memory are [settings](configuration.md#limits-for-clients).
 `drey node` shows how far each is used, and so do the [metrics](metrics.md) `drey_limit_used` and
 `drey_limit_max`.
+
+The tables show the limits of a node with `--memory 2GiB` and default settings. In a formula, *memory*
+is the node's [memory budget](memory.md). A limit without a formula is the same on nodes of all sizes.
 ";
+
+/// The memory budget for which the tables show the limits.
+const SHOWN_MEMORY_BYTES: u64 = 2 << 30;
 
 /// The value of a limit.
 enum Max {
     Bytes(usize),
     Count(usize),
     Words(&'static str),
+    /// A default, and the option that changes it.
+    Setting(&'static Max, &'static str),
+    /// A size that depends on the memory budget, and its formula.
+    OfMemory(fn(MemoryPlan) -> u64, &'static str),
+}
+
+impl Max {
+    fn value(&self) -> String {
+        let size = |bytes: u64| format_bytes(bytes).replace(".0 ", " ");
+        match self {
+            Bytes(bytes) => size(*bytes as u64),
+            Count(count) => format_count(*count as u64),
+            Words(words) => (*words).to_owned(),
+            Setting(default, _) => default.value(),
+            OfMemory(bytes, _) => size(bytes(MemoryPlan::new(SHOWN_MEMORY_BYTES))),
+        }
+    }
+
+    fn formula(&self) -> &'static str {
+        match self {
+            Setting(default, _) => default.formula(),
+            OfMemory(_, formula) => formula,
+            Bytes(_) | Count(_) | Words(_) => "",
+        }
+    }
+
+    fn setting(&self) -> &'static str {
+        if let Setting(_, option) = self { option } else { "" }
+    }
 }
 
 type Row = (&'static str, Max, &'static str);
@@ -67,15 +103,19 @@ const CALLS: &[Row] = &[
     ("the keys and values that one call writes", Bytes(limits::BATCH_BYTES_MAX), ""),
     (
         "a request, with the headers of its protocol",
-        Bytes(REQUEST_BYTES_MAX),
-        "The limit is this size or an eighth of [`--memory`](memory.md), whichever is lower. `--max-request-size` \
-         lowers it, and also limits what a script or a command writes.",
+        Setting(
+            &OfMemory(|plan| plan.message_size().min(REQUEST_BYTES_MAX as u64), "min(96 MiB, memory / 8)"),
+            "`--max-request-size`",
+        ),
+        "The setting can only lower the limit. It also limits what a script or a command writes.",
     ),
     (
         "a reply",
-        Bytes(limits::REPLY_BYTES_MAX),
-        "The limit is this size or an eighth of `--memory`, whichever is lower. `--max-reply-size` lowers it. Scans \
-         have no limit, because they are streamed in chunks.",
+        Setting(
+            &OfMemory(|plan| plan.message_size().min(limits::REPLY_BYTES_MAX as u64), "min(64 MiB, memory / 8)"),
+            "`--max-reply-size`",
+        ),
+        "The setting can only lower the limit. Scans have no limit, because they are streamed in chunks.",
     ),
     (
         "keys that the range deletes of one write remove",
@@ -121,9 +161,8 @@ const CALLS: &[Row] = &[
 const REDIS: &[Row] = &[
     (
         "what a command, a transaction or a script reads",
-        Bytes(limits::TASK_READ_BYTES_MAX),
-        "The limit is this size or a sixth of `--memory`, whichever is lower. Each key counts as its size plus 200 \
-         bytes.",
+        OfMemory(|plan| (plan.budget() / 6).min(limits::TASK_READ_BYTES_MAX as u64), "min(128 MiB, memory / 6)"),
+        "Each key counts as its size plus 200 bytes.",
     ),
     (
         "elements that a command returns, sorts, combines, or removes from a sorted set",
@@ -143,9 +182,11 @@ const REDIS: &[Row] = &[
     ),
     (
         "the memory of a transaction or a script, with all that it reads and writes",
-        Words("256 MiB"),
-        "If `--memory` is below 768 MiB, the limit is a third of it, but at least 64 MiB. If it is above 3 GiB, the \
-         limit is a twelfth of it, up to 1 GiB. Each changed collection counts as about 2 KiB.",
+        OfMemory(
+            |plan| (plan.budget() / 3).clamp(64 << 20, 256 << 20).max(plan.budget() / 12).min(1 << 30),
+            "memory / 3, from 64 to 256 MiB; above 3 GiB of memory, min(1 GiB, memory / 12)",
+        ),
+        "Each changed collection counts as about 2 KiB.",
     ),
     ("a pattern", Words("64 KiB"), ""),
     (
@@ -158,8 +199,8 @@ const REDIS: &[Row] = &[
 const SCRIPTS: &[Row] = &[
     (
         "the run time of a script",
-        Words("5 s"),
-        "A transaction may run for 8 s. `--max-script-time` changes both limits.",
+        Setting(&Words("5 s"), "`--max-script-time`"),
+        "A transaction may run for 8 s. The setting changes both limits.",
     ),
     (
         "the source of a script or a library",
@@ -168,8 +209,8 @@ const SCRIPTS: &[Row] = &[
     ),
     (
         "the memory for a script's Lua values",
-        Words("128 MiB"),
-        "The limit is a sixth of `--memory` if that is lower, but at least 32 MiB.",
+        OfMemory(|plan| (plan.budget() / 6).clamp(32 << 20, 128 << 20), "memory / 6, from 32 to 128 MiB"),
+        "",
     ),
     ("the messages that a script publishes", Bytes(small_limits::REPLY_BYTES_MAX), ""),
     ("nesting levels of a script's reply", Count(32), ""),
@@ -198,15 +239,15 @@ const SCRIPTS: &[Row] = &[
 const ETCD: &[Row] = &[
     (
         "a put or a transaction",
-        Bytes(EtcdLimits::DEFAULT.request_bytes),
-        "`--max-request-bytes` raises this limit up to those for [calls](#calls). A larger request, or one with a \
-         key that is too long, fails with `request is too large`.",
+        Setting(&Bytes(EtcdLimits::DEFAULT.request_bytes), "`--max-request-bytes`"),
+        "The setting raises this limit up to those for [calls](#calls). A larger request, or one with a key that is \
+         too long, fails with `request is too large`.",
     ),
     (
         "comparisons or operations in one list of a transaction",
-        Count(EtcdLimits::DEFAULT.txn_ops),
-        "`--max-txn-ops` raises this limit. The limit for all lists together is 32 times as high, but at least 4,096 \
-         and at most 250,000. Transactions may be nested 16 levels deep.",
+        Setting(&Count(EtcdLimits::DEFAULT.txn_ops), "`--max-txn-ops`"),
+        "The limit for all lists together is 32 times as high, but at least 4,096 and at most 250,000. Transactions \
+         may be nested 16 levels deep.",
     ),
     ("the data that a write deletes", Bytes(limits::DELETE_RANGE_BYTES_MAX), "Each key counts as four times its size."),
     (
@@ -221,8 +262,11 @@ const ETCD: &[Row] = &[
     ),
     (
         "the response to a read",
-        Words("1 GiB"),
-        "The limit is the lowest of this size, four times `--max-reply-memory`, and a twelfth of `--memory`.",
+        Setting(
+            &OfMemory(|plan| plan.reply_bytes().min(1 << 30), "min(1 GiB, 4 × the setting, memory / 12)"),
+            "`--max-reply-memory`",
+        ),
+        "",
     ),
     ("leases of a keyspace", Count(limits::LEASES_MAX as usize), ""),
     (
@@ -233,14 +277,14 @@ const ETCD: &[Row] = &[
     (
         "events of one revision that a watcher gets",
         Count(limits::EVENTS_PER_VERSION_MAX),
-        "The events are also limited to 256 MiB or a twelfth of `--memory`, whichever is lower. After a larger \
-         revision, such as one from `drey delete --all`, the watcher is cancelled as compacted.",
+        "After a larger revision, such as one from `drey delete --all`, the watcher is cancelled as compacted.",
     ),
+    ("the size of these events", OfMemory(|plan| plan.reply_bytes().min(256 << 20), "min(256 MiB, memory / 12)"), ""),
     (
         "watchers of a connection",
-        Count(49_152),
-        "The watchers must also fit into the connection's [share of memory](memory.md#the-parts). For \
-         `--max-watches-per-client`, 48 watchers count as one watch.",
+        Setting(&Count(49_152), "`--max-watches-per-client`"),
+        "For the setting, 48 watchers count as one watch. The watchers must also fit into the connection's \
+         [share of memory](memory.md#the-parts).",
     ),
 ];
 
@@ -275,18 +319,19 @@ pub(super) fn page() -> String {
         ("Clusters", CLUSTERS),
     ];
     for (title, rows) in sections {
-        let _ = write!(page, "\n## {title}\n\n| what | at most | remarks |\n| --- | ---: | --- |\n");
-        for (what, max, advice) in rows {
-            let _ = writeln!(page, "| {what} | {} | {advice} |", format_max(max));
+        let varies = rows.iter().any(|(_, max, _)| matches!(max, Setting(..) | OfMemory(..)));
+        let head = match varies {
+            true => "| what | at most | formula | setting | remarks |\n| --- | ---: | --- | --- | --- |",
+            false => "| what | at most | remarks |\n| --- | ---: | --- |",
+        };
+        let _ = writeln!(page, "\n## {title}\n\n{head}");
+        for (what, max, remarks) in rows {
+            let _ = write!(page, "| {what} | {} |", max.value());
+            if varies {
+                let _ = write!(page, " {} | {} |", max.formula(), max.setting());
+            }
+            let _ = writeln!(page, " {remarks} |");
         }
     }
     page
-}
-
-fn format_max(max: &Max) -> String {
-    match max {
-        Max::Bytes(bytes) => format_bytes(*bytes as u64).replace(".0 ", " "),
-        Max::Count(count) => format_count(*count as u64),
-        Max::Words(words) => (*words).to_owned(),
-    }
 }
