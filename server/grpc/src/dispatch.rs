@@ -76,8 +76,8 @@ pub(crate) struct IncomingCall<'a> {
 }
 
 /// The only message of a call.
-struct Decoded<Q> {
-    request: Q,
+struct Received {
+    message: Decodable,
     guard: CallGuard,
     /// It has so many operations that its reply has a thread of its own, too.
     is_oversized: bool,
@@ -102,7 +102,7 @@ impl IncomingCall<'_> {
 
     /// Receives the message of the call. Its memory stays reserved until the shards have processed
     /// it.
-    async fn receive<Q: Message + Default + 'static>(self) -> Result<Decoded<Q>, Refusal> {
+    async fn receive(self) -> Result<Received, Refusal> {
         let timeout_ms = timeout::of_call(self.client_timeout_ms);
         let wait_ms = timeout_ms.min(TIMEOUT_MAX_MS);
         let bytes_max = if calls::has_values(self.path()) { REQUEST_BYTES_MAX } else { USUAL_BYTES_MAX };
@@ -112,10 +112,7 @@ impl IncomingCall<'_> {
         self.call.begin(received.reserved, left_ms, self.client_timeout_ms.is_some());
         let fields = message::count_fields(&received.bytes)?;
         let message = Decodable::reserve(self.call, received.bytes, fields).await?;
-        let is_oversized = fields > ITEMS_ON_EXECUTOR_MAX;
-        let decode = || message::decode(message);
-        let request = if is_oversized { Box::pin(on_own_thread(decode)).await? } else { decode()? };
-        Ok(Decoded { request, guard: self.guard, is_oversized })
+        Ok(Received { message, guard: self.guard, is_oversized: fields > ITEMS_ON_EXECUTOR_MAX })
     }
 
     /// Serves a call with one request message and one response message.
@@ -127,7 +124,9 @@ impl IncomingCall<'_> {
         F: AsyncFnOnce(&Call, Q) -> Result<A, E>,
     {
         let call = self.call;
-        let Decoded { request, guard, is_oversized } = self.receive().await?;
+        let Received { message, guard, is_oversized } = self.receive().await?;
+        let decode = || message::decode(message);
+        let request = if is_oversized { Box::pin(on_own_thread(decode)).await? } else { decode()? };
         let answer = serve(call, request).await.map_err(Into::into)?;
         let framed = if is_oversized { Box::pin(on_own_thread(move || frame(&answer))).await } else { frame(&answer) };
         Ok(ResponseBody::Unary(call.reply(framed?, guard)?))
@@ -140,7 +139,9 @@ impl IncomingCall<'_> {
         F: AsyncFnOnce(&Call, Q) -> Result<Messages, Refusal>,
     {
         let call = self.call;
-        let Decoded { request, guard, .. } = self.receive().await?;
+        let Received { message, guard, is_oversized } = self.receive().await?;
+        let decode = || message::decode(message);
+        let request = if is_oversized { Box::pin(on_own_thread(decode)).await? } else { decode()? };
         call.release_items();
         Ok(ResponseBody::Stream { messages: serve(call, request).await?, _call: guard })
     }

@@ -42,7 +42,11 @@ pub(crate) trait Answer {
 
 /// Encodes a reply as JSON, with a line break for people who read it on a terminal.
 pub(crate) fn json(body: &impl Serialize) -> Bytes {
-    match serde_json::to_vec(body) {
+    json_line(serde_json::to_vec(body))
+}
+
+fn json_line(encoded: serde_json::Result<Vec<u8>>) -> Bytes {
+    match encoded {
         Ok(mut text) => {
             text.push(b'\n');
             text.into()
@@ -61,7 +65,10 @@ pub(crate) fn entity_tag(version: Version) -> HeaderValue {
 }
 
 fn described_json<T: JsonSchema>(description: &str, schemas: &mut SchemaGenerator) -> Value {
-    let schema = schemas.subschema_for::<T>();
+    described_schema(description, &schemas.subschema_for::<T>())
+}
+
+fn described_schema(description: &str, schema: &schemars::Schema) -> Value {
     json!({ "description": description, "content": { "application/json": { "schema": schema } } })
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drey_service::Call;
 use http::StatusCode;
 use schemars::generate::SchemaSettings;
-use schemars::{JsonSchema, SchemaGenerator};
+use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use crate::answer::{self, Answer};
@@ -27,6 +27,8 @@ static DESCRIPTION: LazyLock<Bytes> = LazyLock::new(|| {
 pub(crate) fn description() -> Bytes {
     DESCRIPTION.clone()
 }
+
+type Describe<T> = fn(&mut SchemaGenerator) -> T;
 
 /// A description to which calls are added.
 pub(crate) struct Document {
@@ -52,19 +54,30 @@ impl Document {
         A: Answer,
         F: AsyncFnOnce(&Call, Input<P, Q, H, T>) -> Result<A, Refusal>,
     {
-        let (path, method, name, summary) = call;
-        let parameters = [self.parameters::<P>("path"), self.parameters::<Q>("query"), self.parameters::<H>("header")];
-        let mut parameters = parameters.concat();
-        let mut responses = A::describe(&mut self.schemas);
+        self.add_operation(call, [P::json_schema, Q::json_schema, H::json_schema], T::describe, A::describe);
+    }
+
+    /// This is not generic, so that all calls share its code.
+    fn add_operation(
+        &mut self,
+        (path, method, name, summary): (&str, &str, &str, &str),
+        [of_path, of_query, of_headers]: [Describe<Schema>; 3],
+        body: Describe<Option<Value>>,
+        responses: Describe<Map<String, Value>>,
+    ) {
+        let mut parameters = self.parameters(of_path, "path");
+        parameters.extend(self.parameters(of_query, "query"));
+        parameters.extend(self.parameters(of_headers, "header"));
+        let mut responses = responses(&mut self.schemas);
         if method == "GET" {
             responses.insert("304".to_owned(), json!({ "description": "`If-None-Match` includes the reply." }));
             if responses["200"]["headers"]["ETag"].is_object() {
-                parameters.extend(self.parameters::<ReadConditions>("header"));
+                parameters.extend(self.parameters(ReadConditions::json_schema, "header"));
             }
         }
         let has = |name: &str| parameters.iter().any(|parameter| parameter["name"] == name);
         let reads_history = has("at") || path.ends_with("/versions") || path.ends_with("/object");
-        let body = T::describe(&mut self.schemas);
+        let body = body(&mut self.schemas);
 
         let errors = [
             (StatusCode::BAD_REQUEST, true, "The request is invalid."),
@@ -115,8 +128,8 @@ impl Document {
     }
 
     /// Returns the fields of a struct as parameters.
-    fn parameters<T: JsonSchema>(&mut self, location: &str) -> Vec<Value> {
-        let schema = T::json_schema(&mut self.schemas).to_value();
+    fn parameters(&mut self, fields: Describe<Schema>, location: &str) -> Vec<Value> {
+        let schema = fields(&mut self.schemas).to_value();
         let required = schema["required"].as_array().cloned().unwrap_or_default();
         let fields = schema["properties"].as_object().cloned().unwrap_or_default();
         let parameter = |(name, mut schema): (String, Value)| {

@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use crate::answer::Answer;
 use crate::body::{self, RequestBody};
 use crate::conditions::{self, ReadConditions};
-use crate::events::ReplyBody;
+use crate::events::{Events, ReplyBody};
 use crate::refusal::{IDEMPOTENCY_KEY, Refusal};
 use crate::{large_json, parameters};
 
@@ -48,8 +48,8 @@ pub(crate) struct MatchedRequest<'a> {
 
 impl MatchedRequest<'_> {
     /// Serves the request with the function of its call. Checks as much as possible before it
-    /// receives the body.
-    pub(crate) async fn serve<P, Q, H, T, A, F>(self, serve: F) -> Result<Response<ReplyBody>, Refusal>
+    /// receives the body. Each call has a copy of this function, so its steps are functions of their own.
+    pub(crate) async fn serve<P, Q, H, T, A, F>(mut self, serve: F) -> Result<Response<ReplyBody>, Refusal>
     where
         P: Parameters,
         Q: Parameters,
@@ -58,21 +58,46 @@ impl MatchedRequest<'_> {
         A: Answer,
         F: AsyncFnOnce(&Call, Input<P, Q, H, T>) -> Result<A, Refusal>,
     {
-        let MatchedRequest { call, guard, head, params, body } = self;
-        let path = parameters::of_path(&params)?;
-        let query = parameters::of_query(head.uri.query())?;
-        let headers = parameters::of_headers(&head.headers)?;
-        let conditions = if head.method.is_safe() {
-            ReadConditions::of(&head.headers)?
-        } else {
-            body::check_whole(&head.headers)?;
-            conditions::check_write(&head.headers, parameters::names::<H>())?;
-            None
-        };
+        let path = parameters::of_path(&self.params)?;
+        let query = parameters::of_query(self.head.uri.query())?;
+        let headers = parameters::of_headers(&self.head.headers)?;
+        let conditions = self.conditions(parameters::names::<H>)?;
+        let (body, id) = self.parse_body().await?;
+        let answer = serve(self.call, Input { path, query, headers, body, id }).await?;
+        let (response, events) = encode(self.call, answer).await?;
+        self.respond(response, events, conditions)
+    }
+
+    /// Returns the conditions of a read. Refuses a write with conditions that its call does not obey.
+    fn conditions(&self, obeyed: fn() -> &'static [&'static str]) -> Result<Option<ReadConditions>, Refusal> {
+        let headers = &self.head.headers;
+        if self.head.method.is_safe() {
+            return ReadConditions::of(headers);
+        }
+        body::check_whole(headers)?;
+        conditions::check_write(headers, obeyed())?;
+        Ok(None)
+    }
+
+    async fn parse_body<T: RequestBody>(&mut self) -> Result<(T, Option<WriteId>), Refusal> {
+        let (bytes, id) = self.receive(T::IS_EXPECTED.then(T::bytes_max)).await?;
+        if !T::IS_PARSED {
+            return Ok((T::parse(Decodable::without_items(bytes))?, id));
+        }
+        let len = bytes.len();
+        // An operation is an object in an object.
+        let items = large_json::count_parts(&bytes) / 2;
+        let text = Decodable::reserve(self.call, bytes, items).await?;
+        Ok((large_json::process_any(len, || T::parse(text)).await?, id))
+    }
+
+    /// Receives the body if the call expects one, and begins the call.
+    async fn receive(&mut self, bytes_max: Option<usize>) -> Result<(Bytes, Option<WriteId>), Refusal> {
+        let MatchedRequest { call, head, .. } = *self;
         let mut left_ms = TIMEOUT_DEFAULT_MS;
-        let (bytes, reserved) = if T::IS_EXPECTED {
+        let (bytes, reserved) = if let Some(bytes_max) = bytes_max {
             body::check_encoding(&head.headers)?;
-            body::receive(body, call.client(), T::bytes_max(), &mut left_ms).await?
+            body::receive(self.body, call.client(), bytes_max, &mut left_ms).await?
         } else {
             (Bytes::new(), None)
         };
@@ -82,20 +107,16 @@ impl MatchedRequest<'_> {
             return Err(Refusal::invalid("the Idempotency-Key is empty: give each write a key of its own"));
         }
         let id = key.map(|key| write_id(key.as_bytes(), head, &bytes));
-        let body = if T::IS_PARSED {
-            let len = bytes.len();
-            // An operation is an object in an object.
-            let items = large_json::count_parts(&bytes) / 2;
-            let text = Decodable::reserve(call, bytes, items).await?;
-            large_json::process_any(len, || T::parse(text)).await?
-        } else {
-            T::parse(Decodable::without_items(bytes))?
-        };
-        let input = Input { path, query, headers, body, id };
-        let mut answer = serve(call, input).await?;
-        let events = answer.take_events();
-        charge_reply(call, answer.data_bytes())?;
-        let mut response = large_json::process(answer.data_bytes(), || answer.into_response()).await;
+        Ok((bytes, id))
+    }
+
+    fn respond(
+        self,
+        mut response: Response<Bytes>,
+        events: Option<Events>,
+        conditions: Option<ReadConditions>,
+    ) -> Result<Response<ReplyBody>, Refusal> {
+        let MatchedRequest { call, guard, .. } = self;
         if let Some(conditions) = conditions {
             response = conditions.apply(response)?;
         }
@@ -105,6 +126,12 @@ impl MatchedRequest<'_> {
         let (head, bytes) = response.into_parts();
         Ok(Response::from_parts(head, ReplyBody::Whole(Full::new(call.reply(bytes, guard)?))))
     }
+}
+
+async fn encode(call: &Call, mut answer: impl Answer) -> Result<(Response<Bytes>, Option<Events>), Refusal> {
+    let events = answer.take_events();
+    charge_reply(call, answer.data_bytes())?;
+    Ok((large_json::process(answer.data_bytes(), || answer.into_response()).await, events))
 }
 
 /// The headers that change the effect of a write.

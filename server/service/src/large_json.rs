@@ -6,7 +6,7 @@
 
 use std::any::Any;
 use std::sync::{Arc, mpsc};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use drey_io::{mailbox, runtime};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -28,14 +28,8 @@ thread_local! {
 /// the order of the calls. The number of waiting calls is limited by the memory that each has
 /// reserved.
 pub async fn process<T>(data_bytes: usize, work: impl FnOnce() -> T) -> T {
-    if data_bytes <= SMALL_BYTES_MAX {
-        return work();
-    }
-    let turn = TURN.with(Arc::clone).acquire_owned().await;
-    let began = Instant::now();
-    let done = work();
-    release_after(began.elapsed(), turn.ok());
-    done
+    let _turn = if data_bytes > SMALL_BYTES_MAX { Some(Turn::wait().await) } else { None };
+    work()
 }
 
 /// Like [`process`], but oversized data gets a thread of its own. The memory for requests and replies limits
@@ -70,18 +64,35 @@ pub fn count_parts(text: &[u8]) -> usize {
     if text.len() <= SMALL_BYTES_MAX { 0 } else { text.iter().filter(|byte| matches!(byte, b'{' | b'[')).count() }
 }
 
-/// Keeps the turn for `pause`. This is not generic, so that all callers share one type of task.
-fn release_after(pause: Duration, turn: Option<OwnedSemaphorePermit>) {
-    runtime::spawn(async move {
-        runtime::sleep(pause).await;
-        drop(turn);
-    });
+/// The right to process large data. When it is dropped, the next one waits for as long as this one was held.
+struct Turn {
+    permit: Option<OwnedSemaphorePermit>,
+    began: Instant,
+}
+
+impl Turn {
+    async fn wait() -> Turn {
+        let permit = TURN.with(Arc::clone).acquire_owned().await.ok();
+        Turn { permit, began: Instant::now() }
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        let pause = self.began.elapsed();
+        let permit = self.permit.take();
+        runtime::spawn(async move {
+            runtime::sleep(pause).await;
+            drop(permit);
+        });
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
     use std::thread::sleep;
+    use std::time::Duration;
 
     use drey_io::runtime::{ExecutorConfig, RuntimeKind};
     use futures_lite::future::{poll_once, zip};

@@ -110,6 +110,11 @@ impl Failure {
 
     /// Creates an error for a failed call. `next` maps its code to a command that helps.
     pub(crate) fn of_call(what: impl Into<String>, error: &Error, next: impl FnOnce(Code) -> String) -> Failure {
+        Failure::of_call_with(what.into(), error, Box::new(next))
+    }
+
+    /// This is not generic, so that all commands share its code.
+    fn of_call_with(what: String, error: &Error, next: Box<dyn FnOnce(Code) -> String + '_>) -> Failure {
         let why = match &error.endpoint {
             Some(endpoint) if !error.message.contains(endpoint.as_str()) => {
                 format!("{} ({}, from {endpoint})", error.message, error.name())

@@ -5,7 +5,8 @@ use crate::logic::{Call, ClusterView, EndpointId, Kind, Outcome, Step, Verdict, 
 use crate::pool::{Lease, Pool};
 use crate::proto::{StatusRequest, StatusResponse};
 use crate::released::Cause;
-use crate::same_cluster::ExpectedCluster;
+use crate::same_cluster::{Check, ExpectedCluster};
+use crate::tls::LastRefusal;
 use crate::transport::{self, Stubs};
 use crate::{Code, Error, MEMBERS_METADATA_KEY};
 use std::future::Future;
@@ -71,107 +72,27 @@ impl Client {
     /// Makes the attempts of a call that has begun.
     pub(crate) async fn attempts_of<Answer, Attempt>(
         &self,
-        mut call: Call,
+        call: Call,
         has_bucket: bool,
         attempt: impl Fn(Stubs, Duration) -> Attempt,
     ) -> Result<Answered<Answer>, Error>
     where
         Attempt: Future<Output = Result<tonic::Response<Answer>, Status>>,
     {
-        let mut last: Option<Error> = None;
-        // The last reason that a node gave for a refusal. It says more than the timeout of a later
-        // attempt.
-        let mut earlier_refusal: Option<String> = None;
-        // A node that has no leader is the cause, and not the unreachable members that it lacks.
-        let mut leaderless: Option<Error> = None;
-        let cause = |error: Error, leaderless: Option<Error>| {
-            leaderless.filter(|_| error.code == Code::Unreachable).unwrap_or(error)
-        };
+        let mut attempts =
+            Attempts { client: self, call, has_bucket, last: None, earlier_refusal: None, leaderless: None };
         loop {
-            let step = self.shared.state().router.next(self.shared.now_ms(), &mut call);
-            let (endpoint, timeout) = match step {
-                Step::Send { endpoint, timeout_ms } => (endpoint, Duration::from_millis(timeout_ms)),
-                Step::Wait { until_ms } => {
-                    tokio::time::sleep_until(self.shared.started + Duration::from_millis(until_ms)).await;
-                    continue;
+            let (target, stubs, left) = attempts.next().await?;
+            match tokio::time::timeout(left, attempt(stubs, left)).await {
+                Ok(Ok(response)) => {
+                    attempts.answered(target.endpoint, response.metadata());
+                    let Target { endpoint, address, lease, .. } = target;
+                    return Ok(Answered { answer: response.into_inner(), endpoint, address, lease });
                 }
-                Step::GiveUp(code) => return Err(cause(self.given_up(code, last), leaderless)),
-            };
-            let (address, (stubs, lease)) = self.shared.connection(endpoint)?;
-            self.discover();
-            let passed_check = stubs.check.clone().filter(|check| check.has_passed());
-            let refusal = stubs.refusal.clone();
-            let (outcome, answer) = match self.shared.wait_for_check(endpoint, &address, &stubs, timeout).await {
-                Ok(left) => self.judge(endpoint, &address, tokio::time::timeout(left, attempt(stubs, left)).await),
-                Err(error) => (Outcome::NotSent, Err(error)),
-            };
-            // The connection has closed since its check. That says nothing against the node.
-            if outcome == Outcome::NotSent && passed_check.is_some_and(|check| check.is_useless()) {
-                continue;
-            }
-            let answer = answer.map_err(|error| match outcome {
-                // The node, or the error of an earlier attempt, may say why the connection closed.
-                Outcome::NotSent if Cause::of(&error) == Some(Cause::ClosedBeforeSending) => {
-                    let refused = refusal.get().map(|refusal| transport::error_of(&refusal, &address));
-                    refused.or(last.take()).unwrap_or(error)
-                }
-                // The last attempt of a call may have no time left for a check that failed before.
-                Outcome::NotSent if Cause::of(&error) == Some(Cause::Silent) => {
-                    last.take().filter(|last| last.endpoint == error.endpoint).unwrap_or(error)
-                }
-                Outcome::Refused { .. } => {
-                    earlier_refusal = Some(error.message.clone());
-                    error
-                }
-                // The last attempt may have too little time to learn again why it cannot connect.
-                Outcome::TimedOut if earlier_refusal.is_none() => {
-                    let unreachable = last.as_ref().filter(|last| last.code == Code::Unreachable);
-                    let reason = unreachable.map(|last| last.message.as_str());
-                    Error { message: with_earlier_refusal(&error.message, reason), ..error }
-                }
-                _ => Error { message: with_earlier_refusal(&error.message, earlier_refusal.as_deref()), ..error },
-            });
-            let verdict = self.shared.state().router.finished(self.shared.now_ms(), &mut call, outcome);
-            match (verdict, answer) {
-                (_, Ok(answer)) => return Ok(Answered { answer, endpoint, address, lease }),
-                (Verdict::Fail(code), Err(error)) => {
-                    // Look for a new leader before the next call.
-                    self.discover();
-                    return Err(cause(Error { code, ..error }, leaderless));
-                }
-                (_, Err(error)) => {
-                    // Any member can serve this call, and the node that was asked may be cut off
-                    // from the others.
-                    let needs_other_members = has_bucket && error.code == Code::NoLeader;
-                    self.discover_if(self.shared.discover || needs_other_members);
-                    if error.code == Code::NoLeader {
-                        leaderless = Some(error.clone());
-                    }
-                    last = Some(error);
-                }
+                Ok(Err(status)) => attempts.refused(target, &status)?,
+                Err(_) => attempts.timed_out(target)?,
             }
         }
-    }
-
-    /// Returns the outcome of an attempt.
-    fn judge<Answer>(
-        &self,
-        endpoint: EndpointId,
-        address: &str,
-        attempted: Result<Result<tonic::Response<Answer>, Status>, tokio::time::error::Elapsed>,
-    ) -> (Outcome, Result<Answer, Error>) {
-        let (outcome, error) = match attempted {
-            Ok(Ok(response)) => {
-                self.check_member_changes(endpoint, response.metadata());
-                return (Outcome::Answered, Ok(response.into_inner()));
-            }
-            Ok(Err(status)) => {
-                self.check_member_changes(endpoint, status.metadata());
-                transport::classify(&status, address)
-            }
-            Err(_) => transport::timed_out(address),
-        };
-        (outcome, Err(error))
     }
 
     /// Reads how many membership changes a node reports with its reply. If the number is new,
@@ -217,6 +138,129 @@ impl Client {
                 None => state.router.refresh_failed(now_ms, endpoint),
             }
         });
+    }
+}
+
+/// The state of a call between its attempts. It is not generic, so that all kinds of calls share its code.
+struct Attempts<'a> {
+    client: &'a Client,
+    call: Call,
+    has_bucket: bool,
+    last: Option<Error>,
+    /// The last reason that a node gave for a refusal. It says more than the timeout of a later attempt.
+    earlier_refusal: Option<String>,
+    /// A node that has no leader is the cause, and not the unreachable members that it lacks.
+    leaderless: Option<Error>,
+}
+
+/// The connection of an attempt.
+struct Target {
+    endpoint: EndpointId,
+    address: String,
+    lease: Lease,
+    passed_check: Option<Arc<Check>>,
+    refusal: LastRefusal,
+}
+
+impl Attempts<'_> {
+    /// Waits until the next attempt can be sent. Also returns its time limit.
+    async fn next(&mut self) -> Result<(Target, Stubs, Duration), Error> {
+        let shared = &self.client.shared;
+        loop {
+            let step = shared.state().router.next(shared.now_ms(), &mut self.call);
+            let (endpoint, timeout) = match step {
+                Step::Send { endpoint, timeout_ms } => (endpoint, Duration::from_millis(timeout_ms)),
+                Step::Wait { until_ms } => {
+                    tokio::time::sleep_until(shared.started + Duration::from_millis(until_ms)).await;
+                    continue;
+                }
+                Step::GiveUp(code) => {
+                    let error = self.client.given_up(code, self.last.take());
+                    return Err(self.cause(error));
+                }
+            };
+            let (address, (stubs, lease)) = shared.connection(endpoint)?;
+            self.client.discover();
+            let passed_check = stubs.check.clone().filter(|check| check.has_passed());
+            let target = Target { endpoint, address, lease, passed_check, refusal: stubs.refusal.clone() };
+            match shared.wait_for_check(endpoint, &target.address, &stubs, timeout).await {
+                Ok(left) => return Ok((target, stubs, left)),
+                Err(error) => self.failed(target, Outcome::NotSent, error)?,
+            }
+        }
+    }
+
+    fn answered(&mut self, endpoint: EndpointId, metadata: &MetadataMap) {
+        self.client.check_member_changes(endpoint, metadata);
+        self.report(Outcome::Answered);
+    }
+
+    fn refused(&mut self, target: Target, status: &Status) -> Result<(), Error> {
+        self.client.check_member_changes(target.endpoint, status.metadata());
+        let (outcome, error) = transport::classify(status, &target.address);
+        self.failed(target, outcome, error)
+    }
+
+    fn timed_out(&mut self, target: Target) -> Result<(), Error> {
+        let (outcome, error) = transport::timed_out(&target.address);
+        self.failed(target, outcome, error)
+    }
+
+    /// Returns an error if the call ends with this attempt.
+    fn failed(&mut self, target: Target, outcome: Outcome, error: Error) -> Result<(), Error> {
+        // The connection has closed since its check. That says nothing against the node.
+        if outcome == Outcome::NotSent && target.passed_check.as_ref().is_some_and(|check| check.is_useless()) {
+            return Ok(());
+        }
+        let error = self.explain(&target, outcome, error);
+        if let Verdict::Fail(code) = self.report(outcome) {
+            // Look for a new leader before the next call.
+            self.client.discover();
+            return Err(self.cause(Error { code, ..error }));
+        }
+        // Any member can serve this call, and the node that was asked may be cut off from the others.
+        let needs_other_members = self.has_bucket && error.code == Code::NoLeader;
+        self.client.discover_if(self.client.shared.discover || needs_other_members);
+        if error.code == Code::NoLeader {
+            self.leaderless = Some(error.clone());
+        }
+        self.last = Some(error);
+        Ok(())
+    }
+
+    /// Adds what earlier attempts have found to the error of this one.
+    fn explain(&mut self, target: &Target, outcome: Outcome, error: Error) -> Error {
+        match outcome {
+            // The node, or the error of an earlier attempt, may say why the connection closed.
+            Outcome::NotSent if Cause::of(&error) == Some(Cause::ClosedBeforeSending) => {
+                let refused = target.refusal.get().map(|refusal| transport::error_of(&refusal, &target.address));
+                refused.or(self.last.take()).unwrap_or(error)
+            }
+            // The last attempt of a call may have no time left for a check that failed before.
+            Outcome::NotSent if Cause::of(&error) == Some(Cause::Silent) => {
+                self.last.take().filter(|last| last.endpoint == error.endpoint).unwrap_or(error)
+            }
+            Outcome::Refused { .. } => {
+                self.earlier_refusal = Some(error.message.clone());
+                error
+            }
+            // The last attempt may have too little time to learn again why it cannot connect.
+            Outcome::TimedOut if self.earlier_refusal.is_none() => {
+                let unreachable = self.last.as_ref().filter(|last| last.code == Code::Unreachable);
+                let reason = unreachable.map(|last| last.message.as_str());
+                Error { message: with_earlier_refusal(&error.message, reason), ..error }
+            }
+            _ => Error { message: with_earlier_refusal(&error.message, self.earlier_refusal.as_deref()), ..error },
+        }
+    }
+
+    fn report(&mut self, outcome: Outcome) -> Verdict {
+        let shared = &self.client.shared;
+        shared.state().router.finished(shared.now_ms(), &mut self.call, outcome)
+    }
+
+    fn cause(&mut self, error: Error) -> Error {
+        if error.code == Code::Unreachable { self.leaderless.take().unwrap_or(error) } else { error }
     }
 }
 
