@@ -13,7 +13,7 @@ ARG BASE=gcr.io/distroless/cc-debian12:nonroot
 FROM rust:1-bookworm AS build
 WORKDIR /drey
 COPY . .
-RUN CARGO_PROFILE_DIST_STRIP=debuginfo cargo build --profile dist --bin drey \
+RUN CARGO_PROFILE_DIST_STRIP=debuginfo cargo build --profile dist -p drey-server \
  && mkdir -p /image/root \
  && mkdir -m 700 /image/root/data \
  && cp target/dist/drey /image/ \
