@@ -362,6 +362,7 @@ impl Restoration<'_> {
         let renamed = repeat(PATIENCE, is_temporary, rename).await;
         renamed.inspect_err(|error| self.uncertain = is_temporary(error).then(|| name.clone()))?;
         self.unfinished.remove(&name);
+        tracing::info!(target: "audit::administered", bucket = %name, "audit: restored");
         self.finished.push(name);
         Ok(())
     }

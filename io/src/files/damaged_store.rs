@@ -91,7 +91,7 @@ impl DamagedStore {
         }
         let removed = self.data_dir.join(REMOVED);
         if was_incomplete && missing.is_empty() && fs::rename(path(&self.data_dir), &removed).is_ok() {
-            tracing::info!("the new store has all data: deleting the damaged one");
+            tracing::info!("the new store has all data: deleting the previous one");
             // This can take seconds. If the thread cannot start, the next start deletes the
             // directory.
             drop(threads::spawn("drey-remove", move || drop(remove(&removed))));

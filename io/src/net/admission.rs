@@ -228,8 +228,10 @@ impl Admissions {
         self.refused[ConnectionClass::Unidentified as usize].fetch_add(1, Ordering::Relaxed);
         // Without an address, the peer has already disconnected.
         match closed.peer_addr() {
-            Ok(peer) if is_deferred => tracing::warn!(%peer, "closed a connection that has no place: too many wait"),
-            Ok(peer) => tracing::warn!(%peer, "closed a connection that sent nothing: too many connections are idle"),
+            Ok(peer) if is_deferred => tracing::warn!(%peer, "closed a connection: too many are waiting for admission"),
+            Ok(peer) => {
+                tracing::warn!(%peer, "closed a connection that sent nothing: too many are idle (--max-connections)")
+            }
             Err(_) => {}
         }
         // The executor's pending read then returns the end of the stream. The connection may be

@@ -35,17 +35,17 @@ impl Place {
     /// Reads a URL, or a path from the working directory. The error does not repeat it: it may have a secret.
     pub fn parse(text: &str) -> Result<Place, String> {
         if text.chars().any(char::is_control) {
-            return Err("a place has no control characters".to_owned());
+            return Err("a destination must not contain control characters".to_owned());
         }
         match text.split_once("://").filter(|_| Place::is_url(text)) {
             Some((scheme, rest)) if scheme.eq_ignore_ascii_case("s3") => Place::parse_s3(rest),
             Some(("file", path)) if path.starts_with('/') => Ok(Place::Directory(PathBuf::from(path).iter().collect())),
             Some(_) => {
-                Err("a place is s3://BUCKET/FOLDER or a directory; the variable AWS_ENDPOINT_URL names another \
+                Err("a destination is s3://BUCKET/FOLDER or a directory; the variable AWS_ENDPOINT_URL names another \
                             server than Amazon's"
                     .to_owned())
             }
-            None if text.starts_with("s3:") => Err("a place in S3 begins with s3://".to_owned()),
+            None if text.starts_with("s3:") => Err("a destination in S3 begins with s3://".to_owned()),
             None => match std::path::absolute(text) {
                 Ok(path) => Ok(Place::Directory(path.iter().collect())),
                 Err(error) => Err(error.to_string()),

@@ -42,7 +42,7 @@ impl Probe {
         let is_absent = matches!(&folder, Place::Directory(path) if !path.exists());
         if is_absent || matches!(store.get(&name(number)), Err(ObjectError::Missing(_))) {
             return Err(ObjectError::Failed(format!(
-                "{place} is not the same place for all members: use S3, or a file system that they share"
+                "{place} is not the same destination for all members: use S3, or a file system that they share"
             )));
         }
         let own = name(RandomState::new().hash_one(()));

@@ -163,7 +163,7 @@ impl<'a> Replayer<'a> {
             (Some(damage), _) => damage.to_string(),
             (None, Unreachable::Missing(what)) => format!("{what} is missing"),
             (None, Unreachable::NotCovered) if wanted_ms == u64::MAX || group == SYSTEM_GROUP => {
-                format!("the backup has no whole copy of group {group}")
+                format!("no full backup of group {group} is complete yet")
             }
             (None, Unreachable::NotCovered) => format!("the backup does not have {}", format_time(wanted_ms)),
         };

@@ -171,7 +171,7 @@ impl Restore<'_> {
                 exported.map_err(|error| replayer.scratch_failed(&error))?.continue_value().ok_or_else(interrupted)?;
             }
         }
-        send(output, [archive.ok_or_else(|| refused("no group has a whole copy".to_owned()))?.end()])?;
+        send(output, [archive.ok_or_else(|| refused("no group has a full backup yet".to_owned()))?.end()])?;
         Ok(Restored { time_ms, warnings: self.warnings, knows_versions: self.knows_versions })
     }
 

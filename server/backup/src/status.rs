@@ -65,7 +65,7 @@ impl Status {
         let slowest = groups.iter().min_by_key(|group| group.complete_ms()).filter(|_| is_late);
         let delay = slowest.map(|slowest| match slowest.group {
             group if slowest.shipped().is_some() && !slowest.has_base() => {
-                format!("a whole copy of group {group} is under way")
+                format!("a full backup of group {group} is under way")
             }
             group => format!("the store is slow or does not answer, or group {group} has no leader that ships it"),
         });

@@ -108,14 +108,20 @@ impl<T: DeserializeOwned + JsonSchema + Send + 'static> RequestBody for JsonBody
         if bytes.trim_ascii().is_empty() {
             return Err(Refusal::invalid("the body is empty: JSON is expected (see /openapi.json)"));
         }
-        let parsed = serde_json::from_slice(&bytes);
-        parsed.map(JsonBody).map_err(|error| Refusal::invalid(format!("the body is not the expected JSON: {error}")))
+        serde_json::from_slice(&bytes).map(JsonBody).map_err(|error| unexpected_json(&error))
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Option<Value> {
         let schema = schemas.subschema_for::<T>();
         Some(json!({ "content": { "application/json": { "schema": schema } }, "required": true }))
     }
+}
+
+/// The parser's error can repeat a whole string of the body.
+fn unexpected_json(error: &serde_json::Error) -> Refusal {
+    const CHARS_MAX: usize = 1_000;
+    let why = error.to_string();
+    Refusal::invalid(format!("the body is not the expected JSON: {}", drey_core::printable::printable(&why, CHARS_MAX)))
 }
 
 /// Optional JSON.

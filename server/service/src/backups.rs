@@ -32,7 +32,7 @@ impl<B: Backend> Administration<'_, B> {
 
     #[doc(hidden)]
     pub fn restore_with(&self, options: RestoreOptions, with: WithIdentities) -> Result<Upload, Error> {
-        let action = if options.replace { "receive an archive that replaces buckets" } else { "receive an archive" };
+        let action = if options.replace { "start an upload that replaces buckets" } else { "start an upload" };
         self.audit(action, self.node()?.receive_archive_with(options, with))
     }
 

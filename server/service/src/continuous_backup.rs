@@ -150,7 +150,7 @@ fn parse_place(text: &str) -> Result<Place, Error> {
 async fn try_store<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, ObjectError> + Send + 'static,
 ) -> Result<T, Error> {
-    let busy = |_| Error::Refused("earlier tries of a place for backups still hang".to_owned());
+    let busy = |_| Error::Refused("earlier checks of a backup destination have not finished".to_owned());
     let permit = TRIES.try_acquire().map_err(busy)?;
     let tried = on_own_thread(move || (work(), permit)).await;
     tried.0.map_err(|error| Error::Refused(error.to_string()))

@@ -230,7 +230,7 @@ fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
         let Some(replacement) = Repair::of_lost_disk(&Config { join: args.join.clone(), ..config.clone() })? else {
             return Ok(None);
         };
-        tracing::warn!("the node has lost its disk: it takes the place of its former self in the cluster");
+        tracing::warn!("the node has lost its disk: it replaces the member of its name, with a new id");
         replacement.run(Config { join: Vec::new(), ..config.clone() }, log_repair_attempt).map(Some)
     };
     if let Some(node) = replace_lost().map_err(from_repair_error)? {
@@ -293,7 +293,7 @@ fn log_repair_attempt(attempt: &RepairAttempt) {
             tracing::warn!(why, "repairing: the other members have not removed this node yet")
         }
         RepairAttempt::Cleared => {
-            tracing::warn!("repairing: the node has left the cluster and removed its files; it joins again")
+            tracing::warn!("repairing: the cluster has removed the old member, and the node joins again")
         }
         RepairAttempt::Joining(attempt) => log_join_attempt(attempt),
     }

@@ -25,8 +25,11 @@ fn the_verdict_and_the_advice_follow_the_loss_of_members() {
     assert!(taken.err.contains("another name") && !taken.err.contains("remove"), "{taken:?}");
     cluster.kill(2);
     assert_eq!(exit_code("degraded: n3 is not reachable"), Some(3));
+    let advice = until("cluster", &|result| result.text().starts_with("degraded"));
+    assert!(advice.text().contains("if it is gone for good: drey remove n3"), "{advice:?}");
     cluster.kill(1);
     assert_eq!(exit_code("unavailable: n2, n3 are not reachable; a majority needs 2"), Some(4));
+    assert!(!until("cluster", &|result| result.text().starts_with("unavailable")).text().contains("remove"));
     let refused = until("get k --timeout 2s", &|result| {
         assert!(!result.err.contains("try: drey start"), "{result:?}");
         result.err.contains("no_leader")

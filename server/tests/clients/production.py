@@ -43,8 +43,8 @@ def type_shell(block):
         nodes.append(subprocess.Popen(shlex.split(line), stdout=log, stderr=log))
     if starts:
         return wait_for_cluster()
-    # The first full backup takes a moment, and so does the end of the finding `no_backup`.
-    may_wait = block.startswith(("drey backup verify", "drey cluster --strict"))
+    # The first full backup takes a moment.
+    may_wait = block.startswith("drey backup verify")
     deadline = time.monotonic() + WITHIN_S
     while (done := shell(block)).returncode:
         if not may_wait or time.monotonic() > deadline:

@@ -57,7 +57,7 @@ impl Job {
         match self.with_shipper(led, |shipper| if shipper.is_base_due() { shipper.ship_base() } else { Ok(false) }) {
             Ok(false) => {}
             Ok(true) => {
-                tracing::info!(group = led.group.0, "shipped a whole copy of the group to the backup");
+                tracing::info!(group = led.group.0, "shipped a full backup of the group");
                 *state = BaseState::new(led.term);
                 if is_first {
                     // The groups would have no time in common until the end of the interval.

@@ -106,7 +106,7 @@ pub(super) async fn to(context: &mut Context, args: ToArgs) -> Result<(), Failur
         let encryption = if encrypt_to.is_empty() { "not encrypted" } else { "encrypted" };
         let keep = moment::format_keep(keep_ms);
         lines.push(format!("the cluster backs itself up to {text}, {encryption}, and keeps {keep}"));
-        lines.push(format!("`{}` shows when the first copy is complete", context.suggest("backup status")));
+        lines.push(format!("`{}` shows when the first full backup is complete", context.suggest("backup status")));
     } else {
         lines.push("the cluster does not back itself up".to_owned());
     }
@@ -130,7 +130,7 @@ pub(super) async fn status(context: &mut Context) -> Result<(), Failure> {
         let verified = backup.verified_ms.map_or("never".to_owned(), format_time);
         let failure = backup.verification_failure.map(|why| format!("; the last attempt FAILED: {why}"));
         let lines = [
-            ("place", format!("{}{fork}", backup.place)),
+            ("destination", format!("{}{fork}", backup.place)),
             ("interval", if backup.interval_ms == 0 { "-".to_owned() } else { duration::format(backup.interval_ms) }),
             ("keeps", moment::format_keep(backup.keep_ms)),
             ("encrypted", keys),
@@ -143,7 +143,7 @@ pub(super) async fn status(context: &mut Context) -> Result<(), Failure> {
             .iter()
             .map(|gap| ("gap", format!("{} to {}", format_time(gap.from_ms), format_time(gap.until_ms))));
         for (name, value) in lines.into_iter().chain(gaps) {
-            context.output.line(&format!("{name:<11}{}", printable(value.as_bytes())))?;
+            context.output.line(&format!("{name:<13}{}", printable(value.as_bytes())))?;
         }
         context.output.line(&printable(format!("The backup {}.", backup.describe()).as_bytes()))?;
     }

@@ -126,7 +126,7 @@ fn no_backup(what: &str, place: &Place) -> Failure {
         Some(name) => format!("it has no continuous backup, but archives such as {}", place.join(name)),
         None => "there is neither an archive nor a continuous backup".to_owned(),
     };
-    Failure::new(Exit::NotFound, what, why, "drey backup status, which shows the place of a cluster")
+    Failure::new(Exit::NotFound, what, why, "drey backup status, which shows a cluster's destination")
 }
 
 /// Returns an archive, whether it is encrypted or not.

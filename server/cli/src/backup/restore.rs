@@ -33,7 +33,7 @@ const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 /// Arguments of `drey backup restore`.
 #[derive(Debug, Args)]
 pub struct RestoreArgs {
-    /// Archive, or place of a continuous backup: a path, or s3://BUCKET/NAME; - means stdin
+    /// Archive, or destination of a continuous backup: a path, or s3://BUCKET/NAME; - means stdin
     file: PathBuf,
     #[command(flatten)]
     options: InputOptions,

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use drey_backup::{At, Place, Report, Request, Source, Span};
 use drey_client::proto::RecordVerificationRequest;
+use drey_service::json::backup::BackupView;
 use drey_service::text::moment::format_time;
 use drey_service::text::numbers::{format_bytes, format_quantity};
 
@@ -15,7 +16,7 @@ use super::input::{Input, InputArgs, InputOptions};
 use super::save::verify_parts;
 use super::{damaged, refused, warn};
 use crate::output::progress::Progress;
-use crate::{Context, Failure};
+use crate::{Context, Exit, Failure};
 
 /// How many damaged or missing objects are named.
 const PROBLEMS_SHOWN_MAX: usize = 10;
@@ -23,8 +24,8 @@ const PROBLEMS_SHOWN_MAX: usize = 10;
 /// Arguments of `drey backup verify`.
 #[derive(Debug, Args)]
 pub struct VerifyArgs {
-    /// Archive, or place of a continuous backup: a path, or s3://BUCKET/NAME; - means stdin [default: the cluster's
-    /// continuous backup]
+    /// Archive, or destination of a continuous backup: a path, or s3://BUCKET/NAME; - means stdin [default: the
+    /// cluster's continuous backup]
     file: Option<PathBuf>,
     #[command(flatten)]
     options: InputOptions,
@@ -36,6 +37,11 @@ pub(super) async fn verify(context: &mut Context, VerifyArgs { file, options }: 
         None => {
             let status = super::continuous::cluster_status(context, "cannot find the backup").await?;
             let backup = status.backup.as_ref().ok_or_else(|| super::continuous::no_backup(context))?;
+            if let BackupView { latest_ms: None, is_late: false, .. } = BackupView::from(backup) {
+                let why = "its first full backup is still being written";
+                let next = context.suggest("backup status");
+                return Err(Failure::new(Exit::NotFound, "cannot verify the backup yet", why, next));
+            }
             (PathBuf::from(&backup.place).join(status.cluster_id()), Some(status))
         }
     };

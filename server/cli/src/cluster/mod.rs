@@ -317,7 +317,12 @@ pub(crate) async fn transfer(context: &mut Context, args: &TransferArgs) -> Resu
 
 async fn status(context: &Context, what: &str) -> Result<StatusResponse, Failure> {
     let answer = context.client.status().await;
-    answer.map_err(|error| Failure::of_call(what, &error, |code| context.suggest_for(code)))
+    // The usual advice is `drey cluster`, which would ask the same node for its status again.
+    let next = |code| match code {
+        Code::DeadlineExceeded => "the same command with --server and the address of another member".to_owned(),
+        code => context.suggest_for(code),
+    };
+    answer.map_err(|error| Failure::of_call(what, &error, next))
 }
 
 fn member<'a>(status: &'a StatusResponse, name: &str) -> Option<&'a Member> {

@@ -96,7 +96,15 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
     if !status.findings.is_empty() {
         context.output.line("")?;
     }
-    let troubles = describe_groups(&view.groups);
+    let mut troubles = describe_groups(&view.groups);
+    if let Some(lost) = view.members.iter().find(|member| !member.reachable) {
+        troubles.push(format!("try: check the network of {}, or start it again", lost.name));
+        // A member can only be removed by a quorum.
+        if exit != Exit::Unavailable {
+            troubles
+                .push(format!("     if it is gone for good: {}", context.suggest(&format!("remove {}", lost.name))));
+        }
+    }
     let copies = &cluster.copies[..cluster.copies.len().min(COPIES_SHOWN_MAX)];
     let copy_lines = if copies.is_empty() { 0 } else { copies.len() + 4 };
     let other_lines = FIXED_LINES + view.members.len() + troubles.len() + copy_lines;

@@ -90,7 +90,12 @@ fn replace(current: &mut Vec<Finding>, mut found: Vec<Finding>) {
 
 /// Returns the findings of a node.
 pub(crate) fn current(node: &NodeHandle) -> Vec<Finding> {
-    locked(&state_of::<Findings>(node)).clone()
+    let mut findings = locked(&state_of::<Findings>(node)).clone();
+    // A script may check the cluster right after `drey backup to`, before the next sample.
+    if drey_io::internal::members(node).backup().is_some() {
+        findings.retain(|finding| finding.kind != rules::NO_BACKUP);
+    }
+    findings
 }
 
 /// Merges the findings of several members, in the order of the rules. Causes come before their effects.

@@ -20,6 +20,7 @@ use crate::text::numbers::{format_bytes, format_count};
 type Rule = fn(&Samples) -> Vec<Finding>;
 
 pub(super) const SLOW_DISK: &str = "slow_disk";
+pub(super) const NO_BACKUP: &str = "no_backup";
 
 /// The most likely causes come first.
 const RULES: [(&str, Rule); 13] = [
@@ -35,7 +36,7 @@ const RULES: [(&str, Rule); 13] = [
     ("certificate_ends", certificate_ends),
     ("token_ends", token_ends),
     ("late_backup", late_backup),
-    ("no_backup", no_backup),
+    (NO_BACKUP, no_backup),
 ];
 
 /// The kinds of findings.

@@ -75,7 +75,7 @@ impl BackupView<'_> {
         let age = duration::format(self.age_ms.next_multiple_of(1_000).max(1_000));
         let state = match (self.latest_ms, self.is_late) {
             (None, false) => "has just begun".to_owned(),
-            (None, true) => format!("is LATE: it was set up {age} ago, and the nodes know of no complete copy"),
+            (None, true) => format!("is LATE: it was set up {age} ago, and the nodes know of no full backup"),
             (Some(_), false) => format!("has all writes up to {age} ago"),
             (Some(_), true) => format!("is LATE: it has the writes only up to {age} ago"),
         };
