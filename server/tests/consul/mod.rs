@@ -79,6 +79,7 @@ fn a_lock_outlasts_the_puts_of_other_protocols_and_its_delay_a_restart() {
     site.write(&format!("PUT /v1/session/destroy/{first}"), "");
     site.cluster.kill(0);
     site.cluster.start_node(0);
+    site.cluster.wait_until_listening(0);
     assert_eq!(site.run("get consul lock").done().json()["value"], "b");
     assert_eq!(site.call(&format!("PUT /v1/kv/lock?acquire={second}"), "").text(), "false");
     assert_eq!(site.key("lock")["Session"], Value::Null);

@@ -107,7 +107,7 @@ pub(super) fn cluster() -> Vec<Input> {
             place: endless(),
             probe: 0,
         })
-        .refused("place"),
+        .refused("destination"),
         call("Cluster/FlushBackup", "without a backup", |_| FlushBackupRequest {}).refused("backup"),
         call("Cluster/RecordVerification", "an endless failure", |_| RecordVerificationRequest {
             failure: endless(),
