@@ -93,7 +93,8 @@ impl Shipped {
             }
             Message::Published(heard) => {
                 let mut known = locked(&self.published);
-                if heard.term >= known.term {
+                let is_repeated = heard.term == Term(0) && heard.place == known.place;
+                if heard.term >= known.term && !is_repeated {
                     *known = heard;
                 }
             }
@@ -237,5 +238,25 @@ impl NodeHandle {
                 received => return received.ok(),
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_followers_manifest_counts_only_until_another_one_is_known() {
+        let shipped = Shipped::new(1, 1);
+        let hear = |place, term, sequence| {
+            let heard = Published { place, term: Term(term), sequence, ..Published::default() };
+            shipped.hear(Message::Published(heard).encode());
+            locked(&shipped.published).sequence
+        };
+        assert_eq!(hear(1, 0, 7), 7);
+        assert_eq!(hear(1, 0, 6), 7);
+        assert_eq!(hear(1, 3, 8), 8);
+        assert_eq!(hear(2, 3, 1), 1, "the leader has another destination");
+        assert_eq!(hear(1, 0, 8), 1);
     }
 }

@@ -52,8 +52,10 @@ pub fn flush(node: &NodeHandle) -> bool {
     }
     // The manifest lets a restore reach the present time, and know that nothing is missing.
     let sequence = || Some(published(node, &destination()?)?.sequence);
-    let before = sequence();
-    ask_until(node, deadline, || sequence() != before || members(node).format() < FORMAT_WITH_FORKS)
+    let differs_from =
+        |before| ask_until(node, deadline, || sequence() != before || members(node).format() < FORMAT_WITH_FORKS);
+    // The first manifest that a restarted node hears of can be an old one.
+    differs_from(None) && differs_from(sequence())
 }
 
 /// Flushes at the beginning of a graceful shutdown. The quorum may end with this node.

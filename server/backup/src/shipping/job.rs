@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
-use drey_core::GroupId;
 use drey_core::internal::shipping::{
     Base, Destination, ForkCause, GroupFolder, InFork, Message, ObjectError, Origin, Progress, Published, Shipper,
 };
@@ -14,6 +13,7 @@ use drey_core::placement::SYSTEM_GROUP;
 use drey_core::printable::printable;
 use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
+use drey_core::{GroupId, Term};
 use drey_io::NodeHandle;
 use drey_io::internal::{LedGroup, MemoryPlan, members};
 
@@ -125,9 +125,12 @@ impl Job {
         if !led.is_empty() {
             self.node.tell_about_backup(&Message::Progress(led.to_vec()));
         }
-        if led.iter().any(|progress| progress.group == SYSTEM_GROUP)
-            && let Some(published) = self.published()
-        {
+        // The system group's leader may have restarted while the destination is down, so all members repeat the
+        // last manifest. Without a term, it replaces nothing that a member knows.
+        if let Some(mut published) = self.published() {
+            if led.iter().all(|progress| progress.group != SYSTEM_GROUP) {
+                published.term = Term(0);
+            }
             self.node.tell_about_backup(&Message::Published(published));
         }
     }
