@@ -108,6 +108,10 @@ impl<T: DeserializeOwned + JsonSchema + Send + 'static> RequestBody for JsonBody
         if bytes.trim_ascii().is_empty() {
             return Err(Refusal::invalid("the body is empty: JSON is expected (see /openapi.json)"));
         }
+        // The parser would take the elements of a list for the fields of an object.
+        if bytes.trim_ascii_start().starts_with(b"[") {
+            return Err(Refusal::invalid("the body is not the expected JSON: it must be an object, not a list"));
+        }
         serde_json::from_slice(&bytes).map(JsonBody).map_err(|error| unexpected_json(&error))
     }
 

@@ -58,6 +58,7 @@ fn an_invalid_request_gets_a_reason() {
         ("PATCH /v1/buckets/default/keys/a", "", "", 400, "missing field `ttl`"),
         ("PUT /kv/a", "", "", 400, "the body is empty"),
         ("PUT /kv/a", "", "value", 400, "not the expected JSON"),
+        ("PUT /kv/a", "", r#"["v", null]"#, 400, "must be an object"),
         ("PUT /kv/a", "", r#"{"value": 7}"#, 400, "expected text or {\"base64\": \"…\"}"),
         ("PUT /kv/a", "", r#"{"value": "v", "tll": "5m"}"#, 400, "unknown field `tll`"),
         ("POST /v1/buckets/default/batch", "", r#"{"ops": [{"put": {"key": "", "value": ""}}]}"#, 400, "key is empty"),
