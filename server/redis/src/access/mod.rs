@@ -55,6 +55,8 @@ fn may_run(rules: &[String], command: &Command, first: &[u8]) -> bool {
     };
     // As in Redis, these need no login. Neither does a Sentinel.
     matches!(command.name, "AUTH" | "HELLO" | "QUIT" | "RESET" | "SENTINEL")
+        // Libraries probe for this on each connection. It fails as unknown, and must not fill the log of denials.
+        || (command.name == "CLIENT" && is(first, "MAINT_NOTIFICATIONS"))
         || rules.iter().rfind(|rule| rule.get(1..).is_some_and(applies)).is_some_and(|rule| rule.starts_with('+'))
 }
 
