@@ -6,6 +6,7 @@ import contextlib
 import functools
 import os
 import pathlib
+import random
 import re
 import shutil
 import time
@@ -65,7 +66,8 @@ class LimitedNode(Node):
 
 
 def value_of(number: int) -> bytes:
-    return bytes([number % 256]) * VALUE_BYTES
+    """The store must not be able to compress it, because the kill waits for written bytes."""
+    return random.Random(number).randbytes(VALUE_BYTES)
 
 
 def fill(connection: Connection, keys: int) -> None:
