@@ -91,7 +91,9 @@ impl Record {
             }
             Record::RevokedCertificate(_) => {}
         }
-        match self.encoded_len() {
+        // The keyspace is added after this check, and the stored record must pass it again at each start.
+        let keyspace_bytes = if let Record::User(user) = self { user.keyspace.encoded_len() } else { 0 };
+        match self.encoded_len() - keyspace_bytes {
             ..=RECORD_BYTES_MAX => Ok(()),
             bytes => Err(Error::invalid(format!("the rules have {bytes} bytes; the maximum is {RECORD_BYTES_MAX}"))),
         }

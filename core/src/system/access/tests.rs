@@ -106,3 +106,21 @@ fn the_last_administrator_cannot_be_locked_out() {
         assert!(matches!(members.clone().change_access(&putting(&members, root)), Err(Error::Refused(_))));
     }
 }
+
+#[test]
+fn a_user_of_the_maximum_size_stays_valid_when_its_keyspace_is_kept() {
+    let with_rule = |bytes: usize| User {
+        grants: ["first:read", "second:read"].map(|grant| grant.parse().unwrap()).into(),
+        commands: Some(vec!["+".repeat(bytes)]),
+        ..User::new("app".to_owned(), 2)
+    };
+    let is_valid = |user: &User| Record::from(user.clone()).validate().is_ok();
+    let mut user = (0..RECORD_BYTES_MAX).rev().map(with_rule).find(is_valid).unwrap();
+    let mut members = members();
+    members.change_access(&putting(&members, user.clone())).unwrap();
+    user.grants.reverse();
+    members.change_access(&putting(&members, user)).unwrap();
+    let stored = members.identities().user("app").unwrap();
+    assert_eq!(stored.keyspace.as_deref(), Some("first"));
+    assert!(is_valid(stored));
+}
