@@ -98,7 +98,7 @@ impl Machine {
         }
     }
 
-    fn staged_copy_of(&self, name: &BucketName) -> Option<BucketName> {
+    pub(super) fn staged_copy_of(&self, name: &BucketName) -> Option<BucketName> {
         let found = self.imports.iter().find(|(_, import)| import.staged_for.as_ref() == Some(name));
         found.map(|(copy, _)| copy.clone())
     }

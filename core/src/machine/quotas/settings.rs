@@ -130,6 +130,10 @@ impl Catalog {
 impl Applier<'_> {
     pub(in crate::machine) fn set_limits(&mut self, name: &BucketName, change: &LimitsChange) -> Outcome {
         let mut bucket = *self.machine.bucket(name)?;
+        // An import fills this copy, which then replaces the bucket together with its limits.
+        if let Some(copy) = self.machine.staged_copy_of(name) {
+            self.set_limits(&copy, change)?;
+        }
         let mut policy = self.machine.policy(name).cloned().unwrap_or_default();
         policy.had_default_ttl |=
             change.had_default_ttl || bucket.default_ttl_ms.or(change.default_ttl_ms.flatten()).is_some();

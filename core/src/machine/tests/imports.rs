@@ -63,3 +63,14 @@ fn an_importing_bucket_is_not_replaced_and_a_drop_takes_its_staged_copy_along() 
     replica.run(&[create("app"), put("app", "key", "value")]).remove(1).unwrap();
     assert!(replica.run_one(claim()).unwrap_err().to_string().contains("the bucket has keys"));
 }
+
+#[test]
+fn a_quota_that_is_set_during_a_copy_outlasts_the_swap() {
+    let mut replica = staging(create("app"));
+    let change = crate::internal::LimitsChange::new(None, Some(1 << 20), Some(true));
+    replica.run_at(2_000, &[command("app", typed::Write::SetLimits(change).into())]).remove(0).unwrap();
+    replica.run_at(3_000, &[step(1, ReplicationStep::Swap { progress: "9".into() })]).remove(0).unwrap();
+    replica.assert_stored();
+    assert_eq!(replica.machine.buckets()[&name("app")].max_bytes, Some(1 << 20));
+    assert!(replica.machine.policy(&name("app")).unwrap().evicts && has_session(&replica));
+}
