@@ -110,7 +110,12 @@ fn scan_at(client: &DrillClient<'_>, at: Moment, reverse: bool) -> ReadOp {
 }
 
 /// Replaces the client's bucket. Until its history is whole, the new one cannot be compacted or renamed.
-fn restore(client: &mut DrillClient<'_>, archived: Vec<Part>, last: Version, is_copy: bool) -> Result<(), Stop> {
+pub(super) fn restore(
+    client: &mut DrillClient<'_>,
+    archived: Vec<Part>,
+    last: Version,
+    is_copy: bool,
+) -> Result<(), Stop> {
     let to = client.bucket.clone();
     client.bucket = unfinished_names(&to, client.plan.groups).next().expect("there are many");
     client.succeeds(client.write(Write::SkipVersions { last }))?;

@@ -2,13 +2,15 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::Knob;
 use drey_core::internal::locks::{Action, Behavior, Guard, GuardedOp, LOCK_DELAY_MS_MAX, LockSession, Locking, Unmet};
-use drey_core::limits::LEASE_MS_MAX;
+use drey_core::internal::{self, Knob, LimitsChange};
+use drey_core::limits::{LEASE_MS_MAX, TTL_MS_MAX};
 use drey_core::name::KeyRange;
 use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Outcome};
 use drey_core::operation::{ExtendedWrite, KeyValue, TransactionOp, TransactionResult};
 
+use super::archives::archive;
+use super::histories::restore;
 use super::keyspaces::{of_ops, outcome, write};
 use crate::drills::client::{DrillClient, Stop, broken, ensure, key, put, violated};
 
@@ -55,7 +57,16 @@ pub(super) fn lock_sessions(client: &mut DrillClient<'_>) -> Result<(), Stop> {
             (Guard::HeldBy(1), Action::SetFlags(FLAGS)),
         ],
     )?;
-    client.apply([put("lock", "second")])?;
+    let limits = LimitsChange::new(Some(TTL_MS_MAX), Some(1 << 20), None);
+    client.succeeds(client.write(internal::Write::SetLimits(limits).into()))?;
+    let last = client.apply([put("lock", "second")])?;
+    let listed = client.list(KeyRange::default())?;
+    ensure("a locked key gets no default TTL", matches!(&listed[..], [entry] if entry.ttl_ms.is_none()), listed)?;
+    // The following checks then see the restored flags, locks and sessions.
+    if client.rng.chance(500) {
+        let archived = archive(client)?;
+        restore(client, archived, last, false)?;
+    }
     let result = apply(client, &[set(Locking::Acquire(2))])?;
     ensure("a plain put leaves the lock to its holder", result.1 == Some(Unmet::Guard), result)?;
 
