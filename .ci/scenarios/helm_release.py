@@ -83,7 +83,10 @@ class Release:
 
     def apply(self, *values: str) -> None:
         self.kubectl("apply", self.render(*values))
-        until("the Jobs have ended", lambda: not self.api.get(JOBS)["items"])
+        try:
+            until("the Jobs have ended", lambda: not self.api.get(JOBS)["items"])
+        except Failed as error:
+            raise Failed(f"{error}\n{self.kubectl('get', 'jobs,pods', '--output=yaml')}") from error
 
     def try_upgrade(self, *values: str) -> subprocess.CompletedProcess[str]:
         return self.try_helm("upgrade", "drey", CHART, "--reuse-values", *(f"--set={value}" for value in values))
