@@ -358,9 +358,9 @@ impl Machine {
         self.watched_histories.get(name)
     }
 
-    /// Returns the recent changes of the group, and those of its histories.
+    /// Returns the recent changes of the group first, and then those of its histories.
     pub(crate) fn all_recent_changes(&mut self) -> impl Iterator<Item = &mut RecentChanges> {
-        self.watched_histories.values_mut().chain([&mut self.recent_changes])
+        std::iter::once(&mut self.recent_changes).chain(self.watched_histories.values_mut())
     }
 
     /// Returns the data versions of a bucket's keys: the current one, and those in its history.

@@ -21,6 +21,8 @@ pub(super) struct ChangesBudget {
     periods: [Period; 2],
     /// For how many further periods the last large write stays.
     kept_periods: u32,
+    /// The group and the size of that write.
+    last_large: (GroupId, usize),
 }
 
 #[derive(Default)]
@@ -39,7 +41,7 @@ impl Default for ChangesBudget {
 
 impl ChangesBudget {
     pub(super) fn of(bytes_max: usize) -> ChangesBudget {
-        ChangesBudget { bytes_max, periods: Default::default(), kept_periods: 0 }
+        ChangesBudget { bytes_max, periods: Default::default(), kept_periods: 0, last_large: Default::default() }
     }
 
     pub(super) fn note_read(&mut self, group: GroupId, read: &ReadOp) {
@@ -55,31 +57,42 @@ impl ChangesBudget {
     }
 
     /// Notes the size of the changes that a job has added to a watched group.
-    pub(super) fn make_room_for(&mut self, bytes: usize) {
+    pub(super) fn make_room_for(&mut self, group: GroupId, bytes: usize) {
         if bytes > LARGE_BYTES_MIN.max(self.bytes_max / 2) {
             self.periods[0].extra_bytes = self.periods[0].extra_bytes.max(bytes);
+            self.last_large = (group, bytes);
         }
     }
 
     pub(super) fn grow_older(&mut self) {
         if self.kept_periods > 0 {
             self.kept_periods -= 1;
-            self.make_room_for(self.periods[1].extra_bytes);
+            self.periods[0].extra_bytes = self.extra_bytes();
         }
         self.periods[1] = std::mem::take(&mut self.periods[0]);
     }
 
-    /// Forgets the oldest changes of the groups that have most of them, if there are too many.
+    fn extra_bytes(&self) -> usize {
+        self.periods[0].extra_bytes.max(self.periods[1].extra_bytes)
+    }
+
+    /// Forgets the oldest changes of the groups that have most of them, if there are too many. The last large write
+    /// does not count for its group, or it would be the first to go.
     pub(super) fn shrink(&self, machines: &mut BTreeMap<GroupId, Machine>) {
-        let bytes_max = self.bytes_max + self.periods[0].extra_bytes.max(self.periods[1].extra_bytes);
         let all = machines.values_mut().flat_map(Machine::all_recent_changes);
-        let mut excess = all.map(|recent| recent.bytes()).sum::<usize>().saturating_sub(bytes_max);
+        let bytes: usize = all.map(|recent| recent.bytes()).sum();
+        let mut excess = bytes.saturating_sub(self.bytes_max + self.extra_bytes());
+        let (large_group, large_bytes) = self.last_large;
         while excess > 0 {
-            let all = machines.values_mut().flat_map(Machine::all_recent_changes);
-            let Some(largest) = all.max_by_key(|recent| recent.bytes()) else { break };
-            let bytes = largest.bytes();
-            largest.shrink(bytes.saturating_sub(excess));
-            excess = excess.saturating_sub(bytes);
+            let all = machines.iter_mut().flat_map(|(group, machine)| {
+                let mut spared = if *group == large_group { large_bytes.min(self.extra_bytes()) } else { 0 };
+                machine.all_recent_changes().map(move |recent| (recent, std::mem::take(&mut spared)))
+            });
+            let largest = all.max_by_key(|(recent, spared)| recent.bytes().saturating_sub(*spared));
+            let Some((largest, spared)) = largest else { break };
+            let before = largest.bytes();
+            largest.shrink(before.saturating_sub(excess).max(spared));
+            excess = excess.saturating_sub(before - largest.bytes());
         }
     }
 }

@@ -306,7 +306,8 @@ impl<S: Store> StorageWorker<S> {
         let is_watched = self.watches.has(group) || self.changes_budget.was_read_lately(group);
         let watched = self.watches.answer_changed(machine, before);
         if is_watched {
-            self.changes_budget.make_room_for(machine.recent_changes().bytes().saturating_sub(before.changes_bytes));
+            self.changes_budget
+                .make_room_for(group, machine.recent_changes().bytes().saturating_sub(before.changes_bytes));
         }
         self.changes_budget.shrink(&mut self.machines);
         if members.is_some() {

@@ -73,3 +73,28 @@ fn a_watcher_gets_a_large_write_only_once_it_has_asked_for_its_memory() {
     let Reply::TooLarge { bytes: all @ 1_000_000.., .. } = read(part) else { panic!("each change counts") };
     assert!(matches!(read(all), Reply::Changes(found) if found.changes.len() == 4_000));
 }
+
+#[test]
+fn other_changes_do_not_displace_a_large_write_before_its_watcher_reads_it() {
+    let mut worker = worker(MemoryStore::new()).with_changes_bytes_max(1 << 20);
+    let keep = ExtendedWrite::SetHistory { keep_ms: Some(60_000) }.into_write().unwrap();
+    worker.apply_next(&[create("b"), create("past"), Command { bucket: name("past"), id: None, write: keep }]);
+    let watch = |bucket, from| {
+        let range = KeyRange::default();
+        let read =
+            ChangesRead { bucket: name(bucket), range, from, waits: false, with_previous: false, bytes_max: 8 << 20 };
+        StorageJob::Read {
+            group: GROUP,
+            reads: vec![(Ticket(1), ReadOp::Changes(read.into()))],
+            now_ms: 0,
+            clock_ms: 0,
+        }
+    };
+    worker.run(watch("past", None));
+    worker.apply_next(&["x", "y"].map(|key| put("b", key, vec![0; 1 << 20])));
+    for key in ["x", "y"] {
+        worker.apply_next(&[put("past", key, vec![0; 700_000])]);
+    }
+    let StorageDone::Read { results, .. } = worker.run(watch("b", Some(Version(2)))) else { panic!("it is a read") };
+    assert!(matches!(&results[0].1, Ok(Reply::Changes(found)) if !found.changes.is_empty()));
+}
