@@ -7,6 +7,7 @@ use super::keyspace::KeyspaceRead;
 use super::typed::{Changes, Page};
 use super::typed::{Entry, Reply};
 use super::{ChangesRead, Moment};
+use crate::codec::Codec;
 use crate::error::Error;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::types::{Version, ViewId};
@@ -243,6 +244,17 @@ impl ReadOp {
             reply => reply.single_bytes(),
         };
         if bytes > bytes_max { Reply::TooLarge { bytes, read: Box::new(self.clone()) } } else { reply }
+    }
+
+    /// Returns about the memory that its list of keys or queries takes.
+    pub fn list_bytes(&self) -> usize {
+        match self {
+            ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
+                keys.iter().map(|key| size_of::<Key>() + key.as_bytes().len()).sum()
+            }
+            ReadOp::Keyspace { read, .. } if !read.is_small() => read.encoded_len(),
+            _ => 0,
+        }
     }
 
     /// Returns whether only the [`StorageWorker`](crate::storage_jobs::StorageWorker) can answer this

@@ -162,6 +162,12 @@ impl SlowRead {
         self.ticket
     }
 
+    /// See [`ReadOp::list_bytes`].
+    #[doc(hidden)]
+    pub fn list_bytes(&self) -> usize {
+        if let Work::Read(read) = &self.work { read.list_bytes() } else { 0 }
+    }
+
     /// Returns whether it reads few single keys, so that it mostly waits for the disk.
     pub fn is_small(&self) -> bool {
         matches!(&self.work, Work::Read(read) if is_small(read))

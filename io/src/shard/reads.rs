@@ -15,6 +15,7 @@ use super::handle::ShardHandle;
 use super::mail::Mail;
 use super::published::Latest;
 use super::storage_jobs::Stored;
+use crate::memory::MemoryPlan;
 use crate::read_pool::{ClientId, Job, Lane, ReadPool};
 use crate::store::without_panic;
 use crate::threads::mailbox::Sender;
@@ -25,6 +26,8 @@ const PREFETCHES_MAX: usize = 1_024;
 const PREFETCHED_BYTES_MAX: usize = 8 << 20;
 /// Entries above this size take too long to examine.
 const PREFETCHED_ENTRY_BYTES_MAX: usize = 256 << 10;
+/// The least size of keys for which a read takes a further place in a queue.
+const PLACE_BYTES_MIN: usize = 4 << 10;
 /// How often the views of scans that have ended are dropped.
 const CLOSE_EVERY_MS: u64 = 50;
 
@@ -35,7 +38,20 @@ pub(crate) struct Admitted {
     pub clock_ms: u64,
 }
 
+/// Returns how many places a read takes in a queue. It keeps them, and its keys, even after its request has timed out.
+fn places(list_bytes: usize) -> usize {
+    if list_bytes < PLACE_BYTES_MIN {
+        return 1;
+    }
+    1 + list_bytes / PLACE_BYTES_MIN.max(MemoryPlan::current().backlog_bytes(1) / REQUESTS_PENDING_MAX)
+}
+
 impl Admitted {
+    /// Returns how many places they take in a queue.
+    pub(crate) fn places(&self) -> usize {
+        self.reads.iter().map(|(_, read)| places(read.list_bytes())).sum()
+    }
+
     /// Returns whether all are of the kinds that the search for findings makes. Clients seldom do.
     pub(crate) fn is_for_findings(&self) -> bool {
         self.reads.iter().all(|(_, read)| {
@@ -52,7 +68,7 @@ pub(crate) struct Reads {
     reader: Reader,
     pool: Arc<ReadPool>,
     mailbox: Sender<Mail>,
-    /// The number of reads in the pool. Their requests may have timed out.
+    /// The places of the reads in the pool. Their requests may have timed out.
     in_pool: usize,
     prefetches: Arc<AtomicUsize>,
     close_at_ms: u64,
@@ -76,9 +92,9 @@ impl Reads {
         }
         let mut jobs = Vec::with_capacity(started.slow.len());
         for read in started.slow {
-            self.in_pool += 1;
-            if self.in_pool > REQUESTS_PENDING_MAX {
-                self.finish(Ok(read.refuse(too_many())), now_ms, handle);
+            // Large reads leave room for the small ones of other clients.
+            if self.in_pool >= REQUESTS_PENDING_MAX * if read.is_small() { 2 } else { 1 } {
+                self.finish(Ok(read.refuse(too_many())), 0, now_ms, handle);
                 continue;
             }
             let client = handle.note_slow_read(RequestId(read.ticket().0));
@@ -96,18 +112,26 @@ impl Reads {
         handle.push(Input::Storage(self.reader.report(results)));
     }
 
-    fn job_of(&self, read: SlowRead, latest: Arc<Latest>) -> Job {
+    fn job_of(&mut self, read: SlowRead, latest: Arc<Latest>) -> Job {
+        let places = places(read.list_bytes());
+        self.in_pool += places;
         let mailbox = self.mailbox.clone();
         Box::new(move || {
             let read = without_panic(|| read.run(&latest.view()));
             // A closed mailbox means that the node is stopping.
-            let _ = mailbox.send_blocking(Mail::Stored(Stored::Read(read)));
+            let _ = mailbox.send_blocking(Mail::Stored(Stored::Read(read, places)));
         })
     }
 
     /// Takes the result of a read in the pool.
-    pub(crate) fn finish(&mut self, read: Result<FinishedRead, StoreError>, now_ms: u64, handle: &ShardHandle) {
-        self.in_pool -= 1;
+    pub(crate) fn finish(
+        &mut self,
+        read: Result<FinishedRead, StoreError>,
+        places: usize,
+        now_ms: u64,
+        handle: &ShardHandle,
+    ) {
+        self.in_pool -= places;
         let result = read.and_then(|read| self.reader.complete(read, now_ms));
         handle.push(Input::Storage(result.map_or_else(StorageDone::Failed, |result| self.reader.report(vec![result]))));
     }
@@ -164,5 +188,5 @@ impl Reads {
 }
 
 fn too_many() -> Error {
-    Error::Overloaded(format!("{REQUESTS_PENDING_MAX} reads are waiting for the disk, the maximum"))
+    Error::Overloaded("too many reads are waiting for the disk".to_owned())
 }

@@ -12,8 +12,8 @@ use bytes::Bytes;
 use drey_core::executor::Round;
 use drey_core::internal::ChunkStart;
 use drey_core::internal::shipping::Base;
-use drey_core::internal::{Input, StorageDone, StorageJob, StorageRequest, StorageSchedule};
-use drey_core::limits::REQUESTS_PENDING_MAX;
+use drey_core::internal::{Input, ReadOp, StorageDone, StorageJob, StorageRequest, StorageSchedule, TicketedRead};
+use drey_core::limits::{REQUESTS_PENDING_MAX, WATCHES_WAITING_MAX};
 use drey_core::storage_jobs::{FinishedRead, Preparation};
 use drey_core::store::StoreError;
 use drey_core::{GroupId, Ticket};
@@ -22,6 +22,9 @@ use super::copies::Copies;
 use super::handle::ShardHandle;
 use super::published::{Latest, Published, User};
 use super::reads::{Admitted, Reads};
+
+/// A shard never waits for more reads than this.
+const WORKER_READS_MAX: usize = WATCHES_WAITING_MAX + REQUESTS_PENDING_MAX;
 
 /// A storage worker of any engine, which its thread may be using.
 pub(crate) trait InlineWorker: Send + Sync {
@@ -45,8 +48,8 @@ pub(crate) enum Stored {
     Jobs(Vec<StorageDone>, usize),
     /// The view that was asked for.
     View(Arc<Latest>),
-    /// The result of a read in the pool.
-    Read(Result<FinishedRead, StoreError>),
+    /// The result of a read in the pool, and the places that it took there.
+    Read(Result<FinishedRead, StoreError>, usize),
 }
 
 /// The shard's side of its store.
@@ -55,7 +58,8 @@ pub(crate) struct StorageJobs {
     reads: Reads,
     /// The reads that wait for a view.
     admitted: VecDeque<Admitted>,
-    admitted_reads: usize,
+    admitted_places: usize,
+    refused: Vec<Admitted>,
     /// The rounds of tasks that wait for a view.
     rounds: Vec<Round>,
     preparations: Vec<Preparation>,
@@ -71,6 +75,8 @@ struct OrderedJobs {
     of_turn: Vec<StorageJob>,
     /// The number of requests that the thread got, and whose results are not in the inbox yet.
     in_thread: usize,
+    /// The number of reads since the worker last finished a job.
+    unanswered_reads: usize,
 }
 
 impl StorageJobs {
@@ -80,12 +86,13 @@ impl StorageJobs {
         reads: Reads,
         copies: Copies,
     ) -> StorageJobs {
-        let ordered = OrderedJobs { worker, thread, of_turn: Vec::new(), in_thread: 0 };
+        let ordered = OrderedJobs { worker, thread, of_turn: Vec::new(), in_thread: 0, unanswered_reads: 0 };
         StorageJobs {
             copies,
             reads,
             admitted: VecDeque::new(),
-            admitted_reads: 0,
+            admitted_places: 0,
+            refused: Vec::new(),
             rounds: Vec::new(),
             preparations: Vec::new(),
             view_asked_by: None,
@@ -102,13 +109,18 @@ impl StorageJobs {
         let StorageJob::Read { group, mut reads, now_ms, clock_ms } = job else {
             return self.ordered.of_turn.push(job);
         };
-        let of_worker: Vec<_> = reads.extract_if(.., |(_, read)| read.needs_worker()).collect();
+        let mut of_worker: Vec<_> = reads.extract_if(.., |(_, read)| read.needs_worker()).collect();
+        let refused = self.ordered.take_excess(&mut of_worker);
+        if !refused.is_empty() {
+            self.refused.push(Admitted { group, reads: refused, clock_ms });
+        }
         if !of_worker.is_empty() {
             self.ordered.of_turn.push(StorageJob::Read { group, reads: of_worker, now_ms, clock_ms });
         }
         if !reads.is_empty() {
-            self.admitted_reads += reads.len();
-            self.admitted.push_back(Admitted { group, reads, clock_ms });
+            let admitted = Admitted { group, reads, clock_ms };
+            self.admitted_places += admitted.places();
+            self.admitted.push_back(admitted);
         }
     }
 
@@ -140,10 +152,13 @@ impl StorageJobs {
             self.start_reads(&latest, now_ms, handle);
         }
         // The storage thread does not answer. The oldest reads have timed out by now.
-        while let Some(oldest) = self.admitted.pop_front_if(|_| self.admitted_reads > REQUESTS_PENDING_MAX) {
-            self.admitted_reads -= oldest.reads.len();
-            self.reads.refuse(oldest, handle);
+        while self.admitted.len() > 1
+            && let Some(oldest) = self.admitted.pop_front_if(|_| self.admitted_places > REQUESTS_PENDING_MAX)
+        {
+            self.admitted_places = self.admitted_places.saturating_sub(oldest.places());
+            self.refused.push(oldest);
         }
+        self.refused.drain(..).for_each(|reads| self.reads.refuse(reads, handle));
         self.reads.flush(now_ms, handle);
         self.ordered.flush(|done| handle.push(Input::Storage(done)));
         self.preparations.drain(..).for_each(|entry| self.ordered.send(StorageRequest::Prepare(entry)));
@@ -154,6 +169,7 @@ impl StorageJobs {
         match stored {
             Stored::Jobs(finished, count) => {
                 self.ordered.in_thread -= count;
+                self.ordered.unanswered_reads = 0;
                 for mut done in finished {
                     self.reads.follow(&mut done);
                     handle.push(Input::Storage(done));
@@ -170,7 +186,7 @@ impl StorageJobs {
                 }
                 self.start_reads(&latest, now_ms, handle);
             }
-            Stored::Read(read) => self.reads.finish(read, now_ms, handle),
+            Stored::Read(read, places) => self.reads.finish(read, places, now_ms, handle),
         }
     }
 
@@ -187,7 +203,7 @@ impl StorageJobs {
 
     fn start_reads(&mut self, latest: &Arc<Latest>, now_ms: u64, handle: &ShardHandle) {
         self.rounds.drain(..).for_each(|round| handle.start_round(round, Arc::clone(latest)));
-        self.admitted_reads = 0;
+        self.admitted_places = 0;
         for admitted in self.admitted.drain(..) {
             self.reads.start(latest, admitted, now_ms, handle);
         }
@@ -205,6 +221,20 @@ impl StorageJobs {
 }
 
 impl OrderedJobs {
+    /// Takes out the reads that must be refused. While the thread hangs, watches time out and begin again, and its
+    /// queue would keep all their reads.
+    fn take_excess(&mut self, reads: &mut Vec<TicketedRead>) -> Vec<TicketedRead> {
+        if self.in_thread == 0 {
+            self.unanswered_reads = 0;
+        }
+        let is_excess = |(_, read): &mut TicketedRead| {
+            let is_new = !matches!(read, ReadOp::ChangesEnd);
+            self.unanswered_reads += usize::from(is_new);
+            is_new && self.unanswered_reads > WORKER_READS_MAX
+        };
+        reads.extract_if(.., is_excess).collect()
+    }
+
     /// Starts the jobs of the turn that has ended. Reports those that are done inline.
     fn flush(&mut self, mut report: impl FnMut(StorageDone)) {
         let are_small = self.in_thread == 0 && StorageSchedule::fit_inline(&self.of_turn);
@@ -265,12 +295,25 @@ mod tests {
     fn done_inline(earlier: usize, turn: &[StorageJob]) -> usize {
         let (sender, thread) = mpsc::channel();
         let worker = Arc::new(Refusing(GroupId(2), Published::default()));
-        let mut jobs = OrderedJobs { worker, thread: sender, of_turn: turn.to_vec(), in_thread: earlier };
+        let mut jobs =
+            OrderedJobs { worker, thread: sender, of_turn: turn.to_vec(), in_thread: earlier, unanswered_reads: 0 };
         let mut done = 0;
         jobs.flush(|_| done += 1);
         assert!(thread.try_iter().eq(turn[done..].iter().cloned().map(StorageRequest::Job)));
         assert_eq!(jobs.in_thread, earlier + turn.len() - done);
         done
+    }
+
+    #[test]
+    fn a_hanging_thread_gets_a_bounded_number_of_reads_and_all_their_ends() {
+        let worker = Arc::new(Refusing(GroupId(2), Published::default()));
+        let mut jobs =
+            OrderedJobs { worker, thread: mpsc::channel().0, of_turn: Vec::new(), in_thread: 1, unanswered_reads: 0 };
+        let attempt = || vec![(Ticket(1), ReadOp::Members), (Ticket(1), ReadOp::ChangesEnd)];
+        assert!((0..WORKER_READS_MAX).all(|_| jobs.take_excess(&mut attempt()).is_empty()));
+        assert_eq!(jobs.take_excess(&mut attempt()), attempt()[..1]);
+        jobs.in_thread = 0;
+        assert_eq!(jobs.take_excess(&mut attempt()), []);
     }
 
     #[test]
