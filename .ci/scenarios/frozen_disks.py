@@ -6,6 +6,7 @@ and do not fail.
 """
 
 import json
+import pathlib
 import subprocess
 import time
 
@@ -23,7 +24,8 @@ WRITERS = 24
 # Buckets of the counters, whose clients use sessions.
 COUNTED = [f"counted-{number}" for number in range(3)]
 COUNTERS = 6
-DISK_BYTES = 400 << 20
+DISK_BYTES = 1 << 30
+FLOOD_MIB = 200
 LOAD_S = 3
 FROZEN_S = 5
 # Maximum time after a thaw. It includes elections and reconnecting clients.
@@ -42,7 +44,7 @@ def script(cleanup, directory):
     generate_stubs(stubs)
 
     cluster = Cluster(directory, [directory / name / "data" for name in ("n1", "n2", "n3")],
-                      ["--min-free-disk", "16MiB"])
+                      ["--min-free-disk", "16MiB", "--memory", "768MiB"])
     cleanup.callback(cluster.kill)
     for disk in disks.values():
         cleanup.callback(disk.release)
@@ -74,7 +76,26 @@ def script(cleanup, directory):
     note(f"{writers.unknown()} writes have an unknown outcome; errors of the writers: {dict(writers.errors())}")
     cluster.must_run()
     check(True, "no node ended")
+    flood_while_frozen(cluster, disks["n1"])
     replace_while_frozen(cleanup, directory, cluster, disks["n1"])
+
+
+def flood_while_frozen(cluster, disk):
+    """The leader keeps sending entries and heartbeats, whose records and replies wait for the follower's disk."""
+    def resident_mib():
+        status = pathlib.Path(f"/proc/{cluster.nodes[0].process.pid}/status").read_text()
+        return int(status.partition("RssAnon:")[2].split()[0]) >> 10
+
+    connection = Connection(cluster.nodes[2].address, timeout=30)
+    subprocess.run([PROGRAM, "--server", cluster.nodes[2].address, "transfer", "n3"], capture_output=True, check=True)
+    disk.freeze()
+    before = resident_mib()
+    replies = {connection.call("SET", "flood", b"v" * (1 << 20)) for _ in range(FLOOD_MIB)}
+    replies |= {connection.call("GET", "missing") for _ in range(20_000)}
+    grown = resident_mib() - before
+    disk.thaw()
+    check(all(kind != "-" for kind, _ in replies) and grown < FLOOD_MIB / 2,
+          f"n1 grows by {grown} MiB while its disk hangs and the cluster writes {FLOOD_MIB} MiB")
 
 
 def replace_while_frozen(cleanup, directory, cluster, disk):
@@ -176,4 +197,4 @@ def served_again(writers, moment, when):
 
 
 if __name__ == "__main__":
-    run_scenario(script, seconds_max=140)
+    run_scenario(script, seconds_max=200)

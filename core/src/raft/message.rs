@@ -54,6 +54,12 @@ impl Message {
         eraftpb::Message::decode(bytes).map(Message).map_err(|_| "a Raft message that is no protobuf")
     }
 
+    /// Copies the payloads, so that they do not keep their whole frame in memory.
+    pub(crate) fn unshare(&mut self) {
+        let of_entries = self.0.entries.iter_mut().flat_map(|entry| [&mut entry.data, &mut entry.context]);
+        of_entries.chain([&mut self.0.context]).for_each(|payload| *payload = Bytes::copy_from_slice(payload));
+    }
+
     /// Returns at least the number of elements in the lists of an encoded message.
     pub(crate) fn count_elements(bytes: &[u8]) -> usize {
         // The numbers of these fields in Raft's `Message`.

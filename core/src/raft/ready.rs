@@ -14,7 +14,7 @@ use crate::types::{LogIndex, NodeId, Term};
 /// The work that Raft hands out at once.
 #[derive(Default)]
 pub(crate) struct Ready {
-    /// Identifies it for [`RaftNode::persisted`].
+    /// Identifies it for [`RaftNode::persisted`]. It is 0 if raft-rs had only messages and read indexes.
     pub number: u64,
     /// To be written first.
     pub hard_state: Option<HardState>,
@@ -44,8 +44,34 @@ impl RaftNode {
         if !self.raw.has_ready() {
             return None;
         }
+        // raft-rs remembers each of its readies until the log is synced, which a hanging disk delays without a bound.
+        // So heartbeats and reads get none.
+        let mut messages = std::mem::take(&mut self.raw.raft.msgs);
+        let read_indexes = self.raw.raft.read_states.drain(..).filter_map(read_index_of).collect();
+        let mut ready = Ready { read_indexes, ..Default::default() };
+        if self.is_leader() {
+            self.add_commit_terms(&mut messages);
+            ready.messages = messages.into_iter().map(Message).collect();
+        } else {
+            ready.messages_after_sync = messages.into_iter().map(Message).collect();
+        }
+        if self.raw.has_ready() {
+            self.take_changes(&mut ready);
+        } else {
+            ready.hard_state = self.hard_state_to_write(None, false);
+        }
+        if ready.hard_state_behind.is_none() && self.written.commit < self.last_change {
+            // A power loss may have left the entries, but not the hard state that followed them.
+            ready.hard_state_behind = self.commit_to_write(LogIndex(u64::MAX));
+        }
+        self.adjust_election();
+        Some(ready)
+    }
+
+    /// Takes what is to be written and applied.
+    fn take_changes(&mut self, ready: &mut Ready) {
         let mut raw = self.raw.ready();
-        let mut ready = Ready { number: raw.number(), ..Default::default() };
+        ready.number = raw.number();
 
         if raw.snapshot().is_empty() {
             let entries = raw.take_entries();
@@ -61,23 +87,12 @@ impl RaftNode {
         let first = ready.entries.first().map(|entry| entry.index);
         ready.hard_state = self.hard_state_to_write(first, ready.snapshot.is_some());
         ready.hard_state_behind = ready.entries.last().and_then(|last| self.commit_to_write(last.index));
-        let mut messages = raw.take_messages();
-        self.add_commit_terms(&mut messages);
-        ready.messages = messages.into_iter().map(Message).collect();
-        ready.messages_after_sync = raw.take_persisted_messages().into_iter().map(Message).collect();
-        ready.read_indexes = raw.take_read_states().into_iter().filter_map(read_index_of).collect();
         let committed = raw.take_committed_entries();
         self.raw.advance_append_async(raw);
 
         for entry in committed {
-            self.take_committed(entry, &mut ready);
+            self.take_committed(entry, ready);
         }
-        if ready.hard_state_behind.is_none() && self.written.commit < self.last_change {
-            // A power loss may have left the entries, but not the hard state that followed them.
-            ready.hard_state_behind = self.commit_to_write(LogIndex(u64::MAX));
-        }
-        self.adjust_election();
-        Some(ready)
     }
 
     /// Returns the hard state to write before the entries, which may be of its term. It is due when

@@ -11,6 +11,9 @@ use crate::storage_jobs::job::StorageJob;
 use crate::storage_jobs::{AppliedClock, Committed};
 use crate::types::{LogIndex, Version};
 
+/// About what an unapplied entry takes beside its commands: in Raft's log, in its frame and in its storage job.
+const ENTRY_OVERHEAD_BYTES: usize = 512;
+
 /// How far the store is with the committed entries.
 pub(super) struct StoreProgress {
     /// The index of the last applied entry.
@@ -132,9 +135,12 @@ impl Replica {
         self.store.unapplied_bytes
     }
 
-    /// The size of the entries that are not applied yet. Only a leader counts those that are not committed.
+    /// The size of the entries that are not applied yet. Of the uncommitted ones, a follower counts only those that
+    /// wait for its disk: the others may need a further append to be committed.
     pub(crate) fn backlog_bytes(&self) -> usize {
-        self.store.unapplied_bytes + self.raft.uncommitted_bytes() as usize
+        let waiting =
+            if self.raft.is_leader() { self.raft.uncommitted_bytes() as usize } else { self.log.unsynced_bytes() };
+        self.store.unapplied_bytes + self.store.unapplied.len() * ENTRY_OVERHEAD_BYTES + waiting
     }
 
     /// Returns whether this member has a leader that sends it new entries.

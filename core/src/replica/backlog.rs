@@ -1,4 +1,4 @@
-//! Bounds the entries that all groups of a shard hold in memory because they are not applied yet.
+//! Bounds the entries that all groups of a shard hold in memory because they are not synced or not applied yet.
 //!
 //! The limits of a single group would add up to more than a small node has. While the shard is above its
 //! limit, a group that has more than an equal share of it takes no more. So the groups that cause the
@@ -50,6 +50,10 @@ impl Backlog {
         self.led.bytes += if is_led { group_bytes } else { 0 };
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.all.bytes > self.all.bytes_max
+    }
+
     /// Returns whether a leader with this backlog must refuse a write.
     pub(super) fn refuses_write(&mut self, group_bytes: usize, write_bytes: usize) -> bool {
         let is_spared = self.led.bytes <= 2 * self.led.bytes_max && write_bytes <= SMALL_WRITE_BYTES_MAX;
@@ -61,10 +65,9 @@ impl Backlog {
         self.refuses(Sum { bytes, ..self.led }, group_bytes)
     }
 
-    /// Returns whether a follower must drop an append. Only its committed entries count: the others may need
-    /// this append to be committed.
-    pub(super) fn refuses_append(&mut self, unapplied_bytes: usize) -> bool {
-        self.refuses(self.all, unapplied_bytes)
+    /// Returns whether a follower with this backlog must drop an append.
+    pub(super) fn refuses_append(&mut self, group_bytes: usize) -> bool {
+        self.refuses(self.all, group_bytes)
     }
 
     fn refuses(&mut self, sum: Sum, group_bytes: usize) -> bool {

@@ -4,6 +4,7 @@ use crate::disk_space::DiskSpaceLevel;
 use crate::limits::UNAPPLIED_BYTES_MAX;
 use crate::output::{Event, Output};
 use crate::raft::{Diverged, Message, Refused};
+use crate::replica::lag::Lag;
 use crate::replica::{Replica, Turn};
 use crate::types::NodeId;
 use crate::wire::envelope::{Body, Envelope};
@@ -11,7 +12,7 @@ use crate::wire::envelope::{Body, Envelope};
 impl Replica {
     /// Takes a message from a peer's Raft node, unless this replica cannot process it now. Then the
     /// peer sends it again.
-    pub(crate) fn receive_raft_message(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
+    pub(crate) fn receive_raft_message(&mut self, from: NodeId, mut message: Message, turn: &mut Turn) {
         if message.term() >= self.raft.term() {
             if let Some(commit) = message.leader_commit() {
                 self.lag.hear(commit, &turn.config.timing);
@@ -21,6 +22,10 @@ impl Replica {
             }
         }
         if self.can_take(from, &message, turn) {
+            // It may stay for long, and no backlog counts the replies and the dropped appends in its frame.
+            if turn.is_log_stalled() || turn.backlog.is_full() || self.lag.lag != Lag::None {
+                message.unshare();
+            }
             self.step_raft(from, message, turn);
         }
     }
@@ -44,9 +49,8 @@ impl Replica {
             self.refused.unapplied += 1;
             return false;
         }
-        let unapplied_bytes = self.store.unapplied_bytes();
         let lacks_space = turn.disk_spaces.is_exhausted() && !self.is_taken_on_full_disk(from, message, turn);
-        if lacks_space || (message.has_entries() && turn.backlog.refuses_append(unapplied_bytes)) {
+        if lacks_space || (message.has_entries() && turn.backlog.refuses_append(self.backlog_bytes())) {
             return false;
         }
         message.snapshot_meta().is_none_or(|meta| self.snapshots.has_received(&meta))

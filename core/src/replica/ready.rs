@@ -11,6 +11,10 @@ use crate::raft::{Message, Ready};
 use crate::replica::{Replica, Turn};
 use crate::types::{GroupId, Term};
 
+/// The most messages that join those of an earlier ready. Heartbeats and reads cause them for as long as a disk hangs.
+/// Raft tolerates the loss of the others.
+const WAITING_MESSAGES_MAX: usize = 256;
+
 /// The progress of this replica's log, in memory and on disk.
 pub(super) struct LogProgress {
     /// The last hard state that was given to the log. The one on disk may be older.
@@ -20,6 +24,7 @@ pub(super) struct LogProgress {
     /// The term of the hard state on disk.
     durable_term: Term,
     unsynced: VecDeque<Unsynced>,
+    unsynced_bytes: usize,
 }
 
 /// A ready whose records are not on disk yet.
@@ -29,11 +34,18 @@ struct Unsynced {
     term: Term,
     /// The messages that wait for the records.
     messages: Vec<Message>,
+    entry_bytes: usize,
+}
+
+impl Unsynced {
+    fn bytes(&self) -> usize {
+        self.entry_bytes + self.messages.capacity() * size_of::<Message>()
+    }
 }
 
 impl LogProgress {
     pub(super) fn recovered(hard_state: HardState, mark: u64) -> LogProgress {
-        LogProgress { hard_state, mark, durable_term: Term(0), unsynced: VecDeque::new() }
+        LogProgress { hard_state, mark, durable_term: Term(0), unsynced: VecDeque::new(), unsynced_bytes: 0 }
     }
 
     pub(super) fn hard_state(&self) -> HardState {
@@ -47,6 +59,27 @@ impl LogProgress {
     /// Returns whether everything that was given to the log is on disk.
     pub(super) fn is_synced(&self) -> bool {
         self.unsynced.is_empty()
+    }
+
+    /// Returns the size of the entries and messages that wait for the disk.
+    pub(super) fn unsynced_bytes(&self) -> usize {
+        self.unsynced_bytes
+    }
+
+    /// Keeps a ready until all records so far are on disk.
+    fn await_sync(&mut self, number: u64, entry_bytes: usize, messages: Vec<Message>) {
+        let LogProgress { mark, hard_state: HardState { term, .. }, .. } = *self;
+        let unsynced = match self.unsynced.pop_back_if(|last| number == 0 && last.mark == mark) {
+            Some(mut last) => {
+                self.unsynced_bytes -= last.bytes();
+                let room = WAITING_MESSAGES_MAX.saturating_sub(last.messages.len());
+                last.messages.extend(messages.into_iter().take(room));
+                Unsynced { term, ..last }
+            }
+            None => Unsynced { mark, number, term, messages, entry_bytes },
+        };
+        self.unsynced_bytes += unsynced.bytes();
+        self.unsynced.push_back(unsynced);
     }
 
     pub(super) fn write_hard_state(&mut self, group: GroupId, hard_state: HardState, log: &mut LogWriter) {
@@ -106,6 +139,7 @@ impl Replica {
             assert!(!covers_unwritten, "a commit index is written after its entries");
             self.log.write_hard_state(self.group, hard_state, turn.log);
         }
+        let entry_bytes = ready.entries.iter().map(|entry| size_of_val(entry) + entry.data.len()).sum();
         if !ready.entries.is_empty() {
             self.see_stamps(&ready.entries, turn.now);
             let normal = ready.entries.iter().filter(|entry| entry.is_normal());
@@ -121,8 +155,7 @@ impl Replica {
                 false => waiting.push(message),
             }
         }
-        let LogProgress { mark, hard_state: HardState { term, .. }, .. } = self.log;
-        self.log.unsynced.push_back(Unsynced { mark, number: ready.number, term, messages: waiting });
+        self.log.await_sync(ready.number, entry_bytes, waiting);
         for mut entry in ready.committed {
             entry.wants_replies = self.committed(entry.index, entry.term, turn);
             self.store.committed(entry);
@@ -138,6 +171,7 @@ impl Replica {
         let durable_mark = turn.log.durable_mark();
         while let Some(synced) = self.log.unsynced.pop_front_if(|first| first.mark <= durable_mark) {
             self.log.durable_term = synced.term;
+            self.log.unsynced_bytes -= synced.bytes();
             self.raft.persisted(synced.number);
             for message in synced.messages {
                 self.send_raft_message(message, turn);
@@ -148,10 +182,10 @@ impl Replica {
         }
     }
 
-    /// Describes what the log has of this replica, without its entries. Must not be called while a
-    /// snapshot is being installed.
+    /// Describes what the log has of this replica, without its entries. The log must be
+    /// [complete](Self::has_complete_log).
     pub(crate) fn checkpoint(&self) -> GroupCheckpoint {
-        assert!(!self.snapshots.is_install_running(), "the log in memory is ahead of the one on disk");
+        assert!(self.has_complete_log(), "the log in memory is ahead of the one on disk");
         GroupCheckpoint {
             hard_state: self.log.hard_state,
             truncated: self.raft.truncated(),

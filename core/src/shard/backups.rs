@@ -52,7 +52,7 @@ impl Shard {
     /// Like [`Shard::tail`], for any replica. One that lags takes a later position for a divergence.
     #[doc(hidden)]
     pub fn applied_tail(&self, group: GroupId, after: Option<Position>, bytes_max: usize) -> Option<Tail> {
-        let replica = self.replicas.get(&group).filter(|replica| replica.has_complete_log())?;
+        let replica = self.replicas.get(&group).filter(|replica| !replica.is_installing())?;
         let (index, time_ms) = (replica.applied_index(), wall_time_ms(replica.applied_stamp()));
         let applied = position_in_log(replica, index, time_ms)?;
         let Some(after) = after.filter(|after| after.index >= replica.raft.truncated().0) else {

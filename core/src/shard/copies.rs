@@ -34,6 +34,9 @@ impl Shard {
 
     /// Passes the result of a job on to the replica whose spool has the block.
     pub(super) fn spool_done(&mut self, now: Tick, done: SpoolDone, out: &mut Vec<Output>) {
+        if let SpoolDone::Written(ticket) | SpoolDone::Failed(ticket, _) = done {
+            self.transfers.unwritten.remove(ticket);
+        }
         match done {
             _ if self.failed.is_some() => {}
             SpoolDone::Written(ticket) => {

@@ -18,7 +18,7 @@ use crate::types::{LogIndex, NodeId, Ticket};
 
 /// The most blocks that are on their way to one member.
 const BLOCKS_IN_FLIGHT_MAX: usize = 8;
-/// The most bytes that may wait for the spool's disk for longer than an election timeout.
+/// The most bytes of a shard that may wait for the spool's disk for longer than an election timeout.
 const UNWRITTEN_BYTES_MAX: u64 = 64 << 20;
 /// The least space above the reserve that the spool leaves free.
 const MARGIN_BYTES_MIN: u64 = 64 << 20;
@@ -78,6 +78,11 @@ fn spooled_bytes_max(first_bytes: u64, turn: &Turn) -> u64 {
 pub(super) fn why_no_spool(turn: &Turn) -> Option<RestartReason> {
     if !turn.transfers.outputs.has_spool {
         return Some(RestartReason::NoSpool);
+    }
+    let is_late = |since_ms| turn.now.mono_ms >= since_ms + turn.config.timing.election_ms();
+    let unwritten = &turn.transfers.unwritten;
+    if unwritten.bytes() > UNWRITTEN_BYTES_MAX && unwritten.since_ms().is_some_and(is_late) {
+        return Some(RestartReason::SpoolFailed("the disk is too slow".to_owned()));
     }
     (!has_room_for_spool(turn.disk_spaces.own().0)).then_some(RestartReason::DiskSpace)
 }
@@ -152,7 +157,7 @@ impl Replica {
         if self.snapshots.catch_up.is_idle() {
             return;
         }
-        if let Some(reason) = self.why_spool_ends(turn) {
+        if let Some(reason) = why_no_spool(turn) {
             self.give_up_spool(&reason, turn);
         }
         for peer in self.snapshots.catch_up.members.keys().copied().collect::<Vec<_>>() {
@@ -164,16 +169,6 @@ impl Replica {
         }
         let needed = self.needed_by_copies().unwrap_or(LogIndex(u64::MAX));
         self.snapshots.catch_up.spool.release(needed, turn);
-    }
-
-    fn why_spool_ends(&self, turn: &Turn) -> Option<RestartReason> {
-        let is_late = |since_ms| turn.now.mono_ms >= since_ms + turn.config.timing.election_ms();
-        match self.snapshots.catch_up.spool.unwritten() {
-            Some((bytes, since_ms)) if bytes > UNWRITTEN_BYTES_MAX && is_late(since_ms) => {
-                Some(RestartReason::SpoolFailed("the disk is too slow".to_owned()))
-            }
-            _ => why_no_spool(turn),
-        }
     }
 
     /// Returns the position of a member if it still catches up, or why it must begin again.
@@ -208,7 +203,7 @@ impl Replica {
         let Some((member, block)) = members.get_mut(&peer).zip(spool.block_after(position.sent)) else { return };
         let in_flight = spool.blocks_between(position.has, position.sent);
         if in_flight < BLOCKS_IN_FLIGHT_MAX {
-            if !position.is_paused && reading.is_none() && block.is_written() && turn.peers_up.contains(&peer) {
+            if !position.is_paused && reading.is_none() && block.is_written && turn.peers_up.contains(&peer) {
                 *reading = Some(block.ticket);
                 turn.transfers.outputs.jobs.push(SpoolJob::Read(block.ticket));
             }

@@ -48,6 +48,13 @@ enum InstallStep {
     Done(u64),
 }
 
+impl Install {
+    /// Returns whether the log has been given the record of the intent.
+    pub(super) fn has_intent(&self) -> bool {
+        self.step != InstallStep::KeepingDivergentData
+    }
+}
+
 impl Replica {
     /// Installs a snapshot that Raft has accepted. Its ready is done when the store has it, too.
     pub(in crate::replica) fn install(

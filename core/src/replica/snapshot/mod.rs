@@ -83,9 +83,9 @@ impl Replica {
     }
 
     /// Returns whether the log in memory can be written to disk again. During an installation, it
-    /// is ahead of the one on disk.
+    /// is ahead of the one on disk, except in the long search for divergent data.
     pub(crate) fn has_complete_log(&self) -> bool {
-        !self.snapshots.is_install_running()
+        self.snapshots.install.as_ref().is_none_or(|install| !install.has_intent())
     }
 
     /// As a leader: the index after which other members still need the log, because they are

@@ -8,6 +8,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use crate::copies::CopyOutputs;
+use crate::replica::snapshot::spool::UnwrittenBlocks;
 use crate::types::{GroupId, NodeId};
 
 /// How much unused time may be made up for, in microseconds. Turns come a little later than
@@ -37,6 +38,7 @@ pub(crate) struct Transfers {
     due_us: u64,
     /// The number of other shards that share the rate.
     other_senders: u32,
+    pub unwritten: UnwrittenBlocks,
     pub outputs: CopyOutputs,
 }
 

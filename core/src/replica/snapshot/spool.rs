@@ -1,7 +1,7 @@
 //! The blocks of a group's [spool](crate::copies). They have the entries up to the beginning of the
 //! log, without a gap. Only their places are in memory.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::copies::{SpoolBlock, SpoolJob};
 use crate::log::LogEntry;
@@ -26,13 +26,34 @@ pub(super) struct Block {
     last: LogIndex,
     /// The size of all blocks before it.
     offset_bytes: u64,
-    /// Since when it is being written, in ms.
-    writing_since_ms: Option<u64>,
+    pub is_written: bool,
 }
 
-impl Block {
-    pub(super) fn is_written(&self) -> bool {
-        self.writing_since_ms.is_none()
+/// The blocks of all groups of a shard that are being written. They hold memory even if their spool has ended.
+#[derive(Default)]
+pub(crate) struct UnwrittenBlocks {
+    /// The size of each, and since when it waits, in ms.
+    blocks: BTreeMap<Ticket, (u64, u64)>,
+    bytes: u64,
+}
+
+impl UnwrittenBlocks {
+    fn insert(&mut self, ticket: Ticket, bytes: u64, now_ms: u64) {
+        self.blocks.insert(ticket, (bytes, now_ms));
+        self.bytes += bytes;
+    }
+
+    pub(crate) fn remove(&mut self, ticket: Ticket) {
+        self.bytes -= self.blocks.remove(&ticket).map_or(0, |(bytes, _)| bytes);
+    }
+
+    pub(super) fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
+    /// Since when the oldest one waits, in ms.
+    pub(super) fn since_ms(&self) -> Option<u64> {
+        self.blocks.first_key_value().map(|(_, (_, since_ms))| *since_ms)
     }
 }
 
@@ -65,8 +86,9 @@ impl Spool {
                 after,
                 last: last.index,
                 offset_bytes: self.added_bytes,
-                writing_since_ms: Some(turn.now.mono_ms),
+                is_written: false,
             });
+            turn.transfers.unwritten.insert(ticket, bytes, turn.now.mono_ms);
             turn.transfers.outputs.jobs.push(SpoolJob::Write(ticket, SpoolBlock::new(group, block.to_vec())));
             self.added_bytes += bytes;
             after = (last.index, last.term);
@@ -78,13 +100,13 @@ impl Spool {
     /// when that has ended.
     pub(super) fn release(&mut self, index: LogIndex, turn: &mut Turn) {
         while let Some(block) = self.blocks.pop_front_if(|block| block.last <= index) {
-            turn.transfers.outputs.jobs.extend(block.is_written().then_some(SpoolJob::Delete(block.ticket)));
+            turn.transfers.outputs.jobs.extend(block.is_written.then_some(SpoolJob::Delete(block.ticket)));
         }
     }
 
     /// Notes that a block is written. Returns whether it belongs to this spool.
     pub(super) fn written(&mut self, ticket: Ticket) -> bool {
-        self.place_of(ticket).map(|place| self.blocks[place].writing_since_ms = None).is_some()
+        self.place_of(ticket).map(|place| self.blocks[place].is_written = true).is_some()
     }
 
     /// Returns the block with this ticket.
@@ -105,12 +127,6 @@ impl Spool {
     /// The size of the blocks with entries after `index`.
     pub(super) fn bytes_after(&self, index: LogIndex) -> u64 {
         self.blocks.get(self.place_after(index)).map_or(0, |block| self.added_bytes - block.offset_bytes)
-    }
-
-    /// The size of the last blocks if they are not written yet, and since when they wait, in ms.
-    pub(super) fn unwritten(&self) -> Option<(u64, u64)> {
-        let first = self.blocks.iter().rev().take_while(|block| !block.is_written()).last()?;
-        Some((self.added_bytes - first.offset_bytes, first.writing_since_ms?))
     }
 
     fn place_of(&self, ticket: Ticket) -> Option<usize> {
