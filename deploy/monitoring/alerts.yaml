@@ -107,7 +107,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} log entries behind in group {{ $labels.group }}"
           action: >-
-            Compare its disk and processor with those of the other nodes. After a long absence, just wait: the node gets a
+            Compare its disk and CPU with those of the other nodes. After a long absence, just wait: the node gets a
             snapshot.
           runbook: docs/operations.md#a-member-lags-after-it-was-away
 

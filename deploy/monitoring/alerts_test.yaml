@@ -26,7 +26,7 @@ tests:
       - {series: 'drey_limit_refused_total{job="drey", instance="a", limit="calls"}', values: 0+100x480}
       - {series: 'drey_backup_age_seconds{job="drey", instance="a"}', values: 0+60x480}
       - {series: 'drey_backup_verification_failed{job="drey", instance="a"}', values: 1x480}
-      - {series: 'drey_backup_problem{job="drey", instance="a", why="the store is full"}', values: 1x480}
+      - {series: 'drey_backup_problem{job="drey", instance="a", why="the backup destination is full"}', values: 1x480}
       - {series: 'drey_limit_used{job="drey", instance="a", limit="open_files"}', values: 95x480}
       - {series: 'drey_limit_max{job="drey", instance="a", limit="open_files"}', values: 100x480}
     promql_expr_test:

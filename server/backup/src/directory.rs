@@ -198,7 +198,7 @@ fn failed(root: &Path, error: &io::Error) -> ObjectError {
     let shown = root.display();
     ObjectError::Failed(match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => {
-            format!("the store is full: free some space for {shown}, or keep the backup for less long")
+            format!("the backup destination is full: free some space for {shown}, or shorten the retention")
         }
         ErrorKind::NotFound if !root.exists() => format!("the directory {shown} does not exist, or is not mounted"),
         _ => format!("cannot use {shown}: {error}"),

@@ -51,7 +51,9 @@ impl Probe {
         store.delete(std::slice::from_ref(&own))?;
         match listed?.contains(&own) {
             true => Ok(()),
-            false => Err(ObjectError::Failed("the store does not list an object that it has just taken".to_owned())),
+            false => Err(ObjectError::Failed(
+                "the backup destination does not list an object that it has just taken".to_owned(),
+            )),
         }
     }
 }

@@ -67,7 +67,9 @@ impl Status {
             group if slowest.shipped().is_some() && !slowest.has_base() => {
                 format!("a full backup of group {group} is under way")
             }
-            group => format!("the store is slow or does not answer, or group {group} has no leader that ships it"),
+            group => format!(
+                "the backup destination is slow or does not answer, or group {group} has no leader that ships it"
+            ),
         });
         let second_writer = published.rival.map(|rival| printable(&rival, RIVAL_CHARS_MAX).to_string());
         Some(Status {

@@ -8,7 +8,7 @@
 //! statuses.
 //!
 //! - [`calls`] has the table of calls, and [`refusal`] the table of errors;
-//! - [`calls`], [`buckets`], [`cluster`] and [`tokens`] translate drey's own
+//! - [`calls`], [`buckets`] and [`cluster`] translate drey's own
 //!   messages, with [`convert`] for their common parts;
 //! - [`pipeline`] carries many calls on keys over one stream;
 //! - [`rpc`] carries the calls of another protocol, and [`small_frames`] lets their streams keep up;

@@ -64,7 +64,7 @@ pub(super) fn explain(error: &object_store::Error, bucket: &str, name: &str) -> 
         }
         ("RequestTimeTooSkewed", _) => "the clock of this machine differs too much from that of S3".to_owned(),
         _ if status == "507" || code.contains("Quota") || code.contains("StorageFull") => {
-            format!("the store is full: make room in the bucket {bucket}, or keep the backup for less long")
+            format!("the backup destination is full: make room in the S3 bucket {bucket}, or shorten the retention")
         }
         _ if matches!(code, "AuthorizationHeaderMalformed" | "PermanentRedirect")
             || text.contains("Received redirect") =>

@@ -102,7 +102,7 @@ pub(super) fn finish(job: &Arc<Job>) {
         // A thread that does not start sends no outcome.
         drop(thread::Builder::new().name("drey-ship-last".to_owned()).spawn(ship));
     }
-    let late = |_| Err(ObjectError::Unavailable("the store does not answer in time".to_owned()));
+    let late = |_| Err(ObjectError::Unavailable("the backup destination does not answer in time".to_owned()));
     let next = |_| outcomes.recv_timeout(deadline.saturating_duration_since(Instant::now())).unwrap_or_else(late);
     if let Err(error) = (0..LOG_THREADS).map(next).fold(Ok(()), Result::and) {
         tracing::warn!(%error, "the node has stopped without shipping its last writes to the backup");

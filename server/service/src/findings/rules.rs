@@ -173,7 +173,7 @@ fn slow_links(samples: &Samples) -> Vec<Finding> {
         let (name, mean) = (&peer.name, roughly(trips.total.as_millis() as u64 / trips.count()));
         let summary = format!("the link between {} and {} is slow", own.min(name), own.max(name));
         let evidence = format!("{name} answered the heartbeats of {own} after {mean} on average");
-        Some(of_member(name, summary, evidence, "check the network between them (`ping`), and the processors of both"))
+        Some(of_member(name, summary, evidence, "check the network between them (`ping`), and the CPU load of both"))
     };
     now.status.members.iter().filter_map(of_peer).collect()
 }
@@ -241,8 +241,7 @@ fn lagging_members(samples: &Samples) -> Vec<Finding> {
                 format_count(group.committed.0),
                 group.group
             );
-            let next =
-                format!("check the disk, the processor and the network of {name}, and `drey tail --member {name}`");
+            let next = format!("check the disk, the CPU and the network of {name}, and `drey tail --member {name}`");
             found.push(of_member(name, format!("{name} lags behind"), evidence, next));
         }
     }

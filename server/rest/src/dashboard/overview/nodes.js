@@ -53,14 +53,14 @@ function row({ member, node, lag_entries: lag, activity }, seenBy, findings) {
     ),
     cell("Leads", counted(member.leader_count, "group")),
     cell("Lag", lag === undefined ? undefined : lag <= LAG_NORMAL_MAX ? "none" : counted(lag, "entry", "entries")),
-    cell("Processor", cpu === undefined ? undefined : `${cpu.toFixed(2)} cores`),
+    cell("CPU", cpu === undefined ? undefined : `${cpu.toFixed(2)} cores`),
     cell("Memory", usage && bytes(usage.memory_bytes)),
     cell("Disk", usage && disk(usage)),
   );
 }
 
 export function nodeTable(nodes, seenBy, findings) {
-  const titles = ["Leads", "Lag", "Processor", "Memory", "Disk"].map((title) =>
+  const titles = ["Leads", "Lag", "CPU", "Memory", "Disk"].map((title) =>
     h("th", { class: "number", scope: "col" }, title),
   );
   return h(
