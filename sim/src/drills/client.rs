@@ -3,6 +3,7 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
+use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{
     BatchOp, BucketInfo, ChangesRead, Command, Entry, ExtendedWrite, Operation, Page, ReadMode, ReadOp, Reply, Write,
@@ -24,6 +25,8 @@ pub(super) const ATTEMPTS_MAX: usize = 50;
 const RETRY_MS: u64 = 200;
 /// The most small writes in a batch or in a datagram. They fit into the smallest log segments.
 pub(super) const CHUNK_LEN: usize = 500;
+/// The first names of a group are for drills that choose among them.
+const CHOSEN_NAMES: usize = 3;
 
 /// Why a drill ends early.
 pub(super) enum Stop {
@@ -82,7 +85,7 @@ impl<'a> DrillClient<'a> {
 
     /// Changes to a bucket of the same group that does not exist yet.
     pub(super) fn use_new_bucket(&mut self) {
-        self.bucket = self.name_in(self.group(), self.new_buckets);
+        self.bucket = self.name_in(self.group(), CHOSEN_NAMES + self.new_buckets);
         self.new_buckets += 1;
     }
 
@@ -188,7 +191,7 @@ impl<'a> DrillClient<'a> {
     /// Returns a read that waits for changes of the bucket.
     pub(super) fn watch(&self, range: KeyRange, from: Version) -> Operation {
         let (bucket, from) = (self.bucket.clone(), Some(from));
-        let read = ChangesRead { bucket, range, from, waits: true, with_previous: false, bytes_max: 1 << 20 };
+        let read = ChangesRead { bucket, range, from, waits: true, with_previous: false, bytes_max: REPLY_BYTES_MAX };
         self.local_read(ReadOp::Changes(Box::new(read)))
     }
 

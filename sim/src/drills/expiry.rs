@@ -63,7 +63,19 @@ pub(super) fn many_expiries(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let is_all_or_none = matches!(&deleted, Reply::DeleteRange { deleted: Some(deleted), keys, .. }
         if *deleted as usize == keys.len() && [0, last_keys].contains(&keys.len()));
     ensure("a deletion counts no expired keys", is_all_or_none, deleted)?;
-    all_served(&client.receive(&ids)?)
+    all_served(&client.receive(&ids)?)?;
+
+    // Once the first key is gone, the last one is hidden, although it is still stored.
+    client.apply((0..KEYS).map(moment))?;
+    let until_ms = client.world.now_ms() + TTL_MS;
+    let both = ReadOp::GetMany { bucket: client.bucket.clone(), keys: vec![key("k0"), key("k999")] };
+    loop {
+        match client.succeeds(client.read(both.clone()))? {
+            Reply::Entries(found) if found.iter().all(Option::is_none) => return Ok(()),
+            Reply::Entries(found) if found.iter().all(Option::is_some) && client.world.now_ms() < until_ms => {}
+            reply => return Err(broken("keys expire together for gets", reply)),
+        }
+    }
 }
 
 /// Times to live and idempotency keys end while all nodes are without power.

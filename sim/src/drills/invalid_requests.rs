@@ -2,13 +2,15 @@
 //! rare requests.
 
 use bytes::Bytes;
+use drey_core::internal;
+use drey_core::internal::replication::{ReplicationStep, Token};
 use drey_core::limits::{
     ADDRESS_BYTES_MAX, BATCH_BYTES_MAX, BATCH_OPS_MAX, BATCH_RANGES_MAX, ERROR_TEXT_BYTES_MAX, GRANTS_MAX,
     IDENTITY_NAME_BYTES_MAX, KEY_BOUND_BYTES_MAX, KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, ChangesRead, Command, Condition, Operation, ReadOp, Reply, Write};
-use drey_core::system::{Grant, Identity, Permission, SystemWrite};
+use drey_core::system::{BackupChange, BackupSetting, Grant, Identity, Permission, SystemWrite};
 use drey_core::{Error, NodeId, Version};
 
 use super::cached_replies::keyed;
@@ -24,6 +26,9 @@ pub(super) fn invalid_requests(client: &mut DrillClient<'_>) -> Result<(), Stop>
     invalid.push(system(SystemWrite::RaiseFormat { format: u16::MAX, changes: 0 }));
     let rename = Write::RenameBucket { to: client.bucket.clone(), created_version: Version(1), replace: true };
     invalid.push(Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write: rename }));
+    invalid.extend(invalid_imports().map(|write| client.write(write.into())));
+    let of_cluster = |write: internal::Write| Command { bucket: BucketName::DEFAULT, id: None, write: write.into() };
+    invalid.extend(invalid_backups().map(of_cluster).map(Operation::Write));
     // These cannot have an id.
     let revoke = |name: String| system(SystemWrite::RevokeIdentity { name });
     invalid.extend([client.write(Write::OpenSession), revoke("a".into())].map(|write| keyed(write, "a", "b")));
@@ -126,6 +131,29 @@ fn invalid_writes() -> [Write; 6] {
         delete("z".into(), Some("a".into())),
         Write::SkipVersions { last: Version(u64::MAX) },
     ]
+}
+
+fn invalid_imports() -> [internal::Write; 2] {
+    let steps = [
+        ReplicationStep::Claim { source: "two\nlines".to_owned(), former: 0, adopts_keys: true },
+        ReplicationStep::Swap { progress: vec![0; 1 << 17].into() },
+    ];
+    steps.map(|step| internal::Write::Replicate { token: Token { claim: 1, sequence: 0 }, step })
+}
+
+fn invalid_backups() -> impl Iterator<Item = internal::Write> {
+    let long = || "a".repeat(1 << 12);
+    let valid = || BackupSetting { place: "/backup".to_owned(), keep_ms: 60_000, recipients: Vec::new(), since_ms: 1 };
+    let settings = [
+        BackupSetting { place: long(), ..valid() },
+        BackupSetting { keep_ms: 1, ..valid() },
+        BackupSetting { recipients: vec![String::new(); 100], ..valid() },
+        BackupSetting { recipients: vec![long()], ..valid() },
+    ];
+    let changes =
+        [BackupChange::IntervalMs(0), BackupChange::Verified { destination: 0, at_ms: 1, failure: Some(long()) }];
+    let settings = settings.into_iter().map(|setting| internal::Write::SetBackup { setting: setting.into() });
+    settings.chain(changes.map(|change| internal::Write::ChangeBackup(change.into())))
 }
 
 fn invalid_joins() -> impl Iterator<Item = SystemWrite> {

@@ -119,7 +119,7 @@ fn remove_absent(client: &mut DrillClient<'_>, number: usize) -> Result<(), Stop
     client.succeeds(Operation::Write(Command::system(SystemWrite::Leave { member }))).map(drop)
 }
 
-fn read_members(client: &mut DrillClient<'_>) -> Result<Members, Stop> {
+pub(super) fn read_members(client: &mut DrillClient<'_>) -> Result<Members, Stop> {
     match client.succeeds(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members))? {
         Reply::Members { members, .. } => Ok(Members::clone(&members)),
         reply => Err(broken("the members are read", reply)),

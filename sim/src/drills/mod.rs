@@ -6,6 +6,7 @@
 //!
 //! `README.md` in this folder lists what each drill checks.
 
+mod access;
 mod administration;
 mod buckets;
 mod cached_replies;
@@ -43,7 +44,7 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::world::World;
 use client::{DrillClient, Stop};
-use rare_operations::rare_operations;
+use rare_operations::{large_operations, rare_operations};
 
 /// The memory for recent changes in drills with real sizes.
 const CHANGES_BYTES_MAX: usize = 16 << 20;
@@ -220,8 +221,10 @@ impl Drill {
             Drill::ManyChanges => overload::many_changes(client),
             Drill::LargeValues => values::large_values(client),
             Drill::LargeReplies => cached_replies::large_replies(client),
-            Drill::Restores => buckets::restores(client),
-            Drill::Mistakes => invalid_requests::invalid_requests(client),
+            Drill::Restores => buckets::restores(client).and_then(|()| large_operations(client)),
+            Drill::Mistakes => {
+                invalid_requests::invalid_requests(client).and_then(|()| access::users_and_roles(client))
+            }
             Drill::Settings => administration::settings(client).and_then(|()| leader_ranks::leader_ranks(client)),
             Drill::NextDay => expiry::next_day(client),
             Drill::MissingFiles => damage::missing_files(client),

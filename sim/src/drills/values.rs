@@ -59,8 +59,18 @@ pub(super) fn large_values(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         let increment = client.batch([put("n", number), BatchOp::Increment { key: key("n"), by: 1 }]);
         client.fails("only plain numbers of 64 bits are incremented", increment, "invalid_argument")?;
     }
+    unreserved_value(client)?;
     scan_past_expired(client)?;
     overflow_recent_changes(client)
+}
+
+/// The store does not load a value for a reader that has reserved too little memory.
+fn unreserved_value(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    let len = 4 * FORMER_VALUE_BYTES_MAX;
+    client.apply([put("large", vec![7; len])])?;
+    let get = ReadOp::GetUpTo { bucket: client.bucket.clone(), key: key("large"), bytes_max: 1 };
+    let reply = client.succeeds(client.read(get))?;
+    ensure("a bounded read tells the size", matches!(reply, Reply::TooLarge { bytes, .. } if bytes >= len), reply)
 }
 
 /// The keys of a whole page have expired, but are still stored. The scan continues behind them.

@@ -40,9 +40,11 @@ pub(crate) enum Verb {
     PushOperation,
     /// Takes an element as an operation, which never waits. The parity of the number chooses the list.
     PopOperation,
+    /// Runs the operations that follow the number.
+    Operations,
 }
 
-const VERBS: [Verb; 9] = [
+const VERBS: [Verb; 10] = [
     Verb::Change,
     Verb::Refuse,
     Verb::Push,
@@ -52,6 +54,7 @@ const VERBS: [Verb; 9] = [
     Verb::Replicate,
     Verb::PushOperation,
     Verb::PopOperation,
+    Verb::Operations,
 ];
 
 /// The program of a task.
@@ -91,7 +94,11 @@ impl From<Error> for Stop {
 impl Program {
     /// Its first byte is never 0, unlike that of a counter's program.
     pub(crate) fn request(self, bucket: BucketName) -> Operation {
-        let value = [self.verb as u8 + 1].into_iter().chain(self.number.to_be_bytes()).collect();
+        self.request_with(bucket, &[])
+    }
+
+    fn request_with(self, bucket: BucketName, operations: &[u8]) -> Operation {
+        let value = [&[self.verb as u8 + 1], self.number.to_be_bytes().as_slice(), operations].concat().into();
         let write = Write::Put { key: key(TASK_KEY), value, ttl_ms: None, condition: None, return_previous: false };
         Operation::Write(Command { bucket, id: Some(WriteId::AUTOMATIC), write })
     }
@@ -100,6 +107,11 @@ impl Program {
         let verb = *VERBS.get(usize::from(bytes.try_get_u8().ok()?.checked_sub(1)?))?;
         Some(Program { verb, number: bytes.try_get_u64().ok()? })
     }
+}
+
+/// Returns the request for a task that consists of encoded operations.
+pub(crate) fn request_of_operations(bucket: BucketName, operations: &[u8]) -> Operation {
+    Program { verb: Verb::Operations, number: 0 }.request_with(bucket, operations)
 }
 
 pub(crate) fn key(name: impl Into<Bytes>) -> Key {
@@ -119,6 +131,7 @@ pub(crate) fn task_of(operation: &Operation) -> Option<(Program, Task)> {
     task.program = match program.verb {
         Verb::PushOperation => operations::push(program.number),
         Verb::PopOperation => operations::pop(program.number as usize % 2),
+        Verb::Operations => value.slice(1 + size_of::<u64>()..),
         _ => return Some((program, task)),
     };
     task.has_operations = true;

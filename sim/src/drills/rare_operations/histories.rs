@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drey_core::archive::{Part, Record, expiring_batches, restoring_batches, unfinished_names};
-use drey_core::limits::{BUCKETS_PER_GROUP_MAX, HISTORY_PER_BOUND, SCAN_PAGE_ENTRIES_MAX};
+use drey_core::limits::{BUCKETS_PER_GROUP_MAX, FORMER_VALUE_BYTES_MAX, HISTORY_PER_BOUND, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{BatchOp, ChangesRead, ExtendedRead, ExtendedWrite, Moment, Page, ReadOp, Reply, Write};
 use drey_core::{Error, Version};
@@ -73,6 +73,18 @@ fn restored_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         ensure("a watcher gets the changes of one history", is_right, (from, is_elsewhere, reply))?;
     }
     Ok(())
+}
+
+/// A history with a large value that does not compress goes through an archive.
+pub(super) fn large_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    create(client, None)?;
+    let value: Bytes = (0..=FORMER_VALUE_BYTES_MAX).map(|_| client.rng.below(256) as u8).collect();
+    client.apply([put("large", value.clone())])?;
+    let last = client.apply([put("small", "1")])?;
+    let archived = archive(client)?;
+    client.apply([put("large", "lost")])?;
+    restore(client, archived, last, false)?;
+    ensure("a restore brings a large value", client.get("large")? == Some(value), last)
 }
 
 /// Writes one key often, and its neighbors seldom.

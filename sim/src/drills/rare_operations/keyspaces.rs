@@ -118,7 +118,10 @@ fn revoked_lease(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.refuses("revoking a lease needs all its keys", partial, "permission_denied")?;
 
     let is_whole = client.plan.knob(Knob::RemovedKeys).is_none();
-    let revoked = write(client, KeyspaceWrite::Revoke { id })?;
+    let digits = (0..10).map(|digit| KeyRange::prefix(digit.to_string().into()).expect("a good prefix"));
+    let revocations = [KeyspaceWrite::Revoke { id }, KeyspaceWrite::RevokeWithin { id, keys: digits.collect() }];
+    let revocation = client.rng.pick(&revocations).clone();
+    let revoked = write(client, revocation)?;
     let expected = if is_whole { Outcome::Done } else { Outcome::Unfinished };
     ensure("a revocation says whether keys are left", revoked == expected, revoked)?;
     let until_ms = client.world.now_ms() + if is_whole { 0 } else { 2 * LEASE_GRACE_MS + LATE_MS_MAX };

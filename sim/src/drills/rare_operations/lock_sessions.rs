@@ -48,17 +48,10 @@ pub(super) fn lock_sessions(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     write(client, grant(1))?;
     write(client, grant(2))?;
     let set = |locking| (Guard::Always, Action::Put { value: "first".into(), flags: 1, locking });
-    apply(
-        client,
-        &[
-            set(Locking::Keep),
-            set(Locking::Keep),
-            set(Locking::Acquire(1)),
-            (Guard::HeldBy(1), Action::SetFlags(FLAGS)),
-        ],
-    )?;
+    apply(client, &[set(Locking::Keep), set(Locking::Keep), set(Locking::Acquire(1))])?;
     let limits = LimitsChange::new(Some(TTL_MS_MAX), Some(1 << 20), None);
     client.succeeds(client.write(internal::Write::SetLimits(limits).into()))?;
+    apply(client, &[(Guard::HeldBy(1), Action::SetFlags(FLAGS))])?;
     let last = client.apply([put("lock", "second")])?;
     let listed = client.list(KeyRange::default())?;
     ensure("a locked key gets no default TTL", matches!(&listed[..], [entry] if entry.ttl_ms.is_none()), listed)?;

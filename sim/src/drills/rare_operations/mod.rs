@@ -1,4 +1,4 @@
-//! Requests that need a state which random clients seldom have. They are cheap, so they follow the most
+//! Requests that need a state which random clients seldom have. Most are cheap, so they follow the most
 //! frequent drill.
 
 mod archives;
@@ -6,8 +6,10 @@ mod collections;
 mod fields;
 mod functions;
 mod histories;
+mod imports;
 mod keyspaces;
 mod lock_sessions;
+mod logged_operations;
 mod protection;
 mod quotas;
 
@@ -23,5 +25,12 @@ pub(super) fn rare_operations(client: &mut DrillClient<'_>) -> Result<(), Stop> 
     fields::fields(client)?;
     quotas::quotas(client)?;
     lock_sessions::lock_sessions(client)?;
+    imports::imports(client)?;
     protection::protection(client)
+}
+
+/// Those that need the log segments and messages of a real cluster.
+pub(super) fn large_operations(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    logged_operations::logged_operations(client)?;
+    histories::large_history(client)
 }

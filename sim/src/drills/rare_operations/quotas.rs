@@ -1,9 +1,11 @@
 //! A bucket gets a maximum size below its size, and then evicts keys.
 
+use drey_core::collection::Kind;
 use drey_core::internal::{self, LimitsChange, Policy};
 use drey_core::name::KeyRange;
-use drey_core::operation::{BatchOp, ExtendedRead, Reply};
+use drey_core::operation::{BatchOp, ExtendedRead, Reply, Write};
 
+use super::collections::{load, part};
 use crate::drills::client::{DrillClient, Stop, ensure, key, put};
 
 const HOUR_MS: u64 = 3_600_000;
@@ -13,12 +15,27 @@ const EVICTED_WITHIN_MS: u64 = 10_000;
 pub(super) fn quotas(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.use_new_bucket();
     client.create(Some(HOUR_MS), None)?;
+    client.apply([put("kept", "1")])?;
+    evict(client)?;
+
+    load(client, vec![part("kept", Kind::Hash, &[&format!("field 1 {HOUR_MS}")])])?;
+    evict(client)?;
+
+    client.succeeds(client.write(Write::DropBucket { created_version: None }))?;
+    client.create(None, None)?;
+    client.apply([BatchOp::Put { key: key("kept"), value: "1".into(), ttl_ms: Some(HOUR_MS) }])?;
+    client.apply([put("kept", "1")])?;
+    evict(client)
+}
+
+/// The key `kept` must stay, because only its bucket, its field or its former value has a TTL.
+fn evict(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let page = |hours: u64| BatchOp::Put {
         key: key(format!("page/{}", 9 - hours)),
         value: vec![0; PAGE_BYTES].into(),
         ttl_ms: Some(hours * HOUR_MS),
     };
-    client.apply((2..9).map(page).chain([put("kept", "1")]))?;
+    client.apply((2..9).map(page))?;
     let change = LimitsChange::new(Some(0), Some(5 * PAGE_BYTES as u64 / 2), Some(true));
     client.succeeds(client.write(internal::Write::SetLimits(change).into()))?;
     let until_ms = client.world.now_ms() + EVICTED_WITHIN_MS;

@@ -304,9 +304,9 @@ impl Disk {
     /// Returns the bytes of a segment as a start reads them.
     pub fn read(&self, segment: SegmentId) -> Vec<u8> {
         let Some(file) = self.segments.get(&segment) else { return Vec::new() };
-        let mut bytes = Vec::with_capacity(file.bytes);
-        bytes.extend_from_slice(&file.durable[..file.durable.len().min(file.bytes)]);
-        bytes.resize(file.bytes, 0);
+        let mut bytes = vec![0; file.bytes];
+        let durable = file.durable.len().min(file.bytes);
+        bytes[..durable].copy_from_slice(&file.durable[..durable]);
         for (sector, data) in &file.cached {
             let start = sector * SECTOR_BYTES;
             if let Some(place) = bytes.get_mut(start..start + SECTOR_BYTES) {

@@ -51,13 +51,15 @@ impl Process {
                 self.ask_all(id, &asked.operation.clone(), shared);
                 continue;
             }
-            let shard = asked.operation.group(self.config.groups).map_or(0, |group| self.shard_of(group));
+            // The released form does not show that a change of users is for the system group.
+            let group = drey_core::internal::Operation::from(asked.operation.clone()).group(self.config.groups);
+            let shard = group.map_or(0, |group| self.shard_of(group));
             let deadline_ms = self.clock.read(shared.now_ms).mono_ms + asked.deadline_in_ms;
             let request = Request { deadline_ms, operation: asked.operation.clone() };
             let text = format_args!("n{}.{shard} <- {id} {request:?}", self.node);
             shared.trace.event_hashed_as(&(self.node, shard, id, &request), text);
             shared.coverage.request(&request);
-            let (own, group) = (self.host, asked.operation.group(self.config.groups));
+            let own = self.host;
             shared.trace.timeline_event(|| {
                 let event =
                     Event::new(own, Topic::Client, format!("{id}: {}", describe::operation(&request.operation)));

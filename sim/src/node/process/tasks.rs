@@ -7,9 +7,10 @@ use std::mem;
 use bytes::{Buf, Bytes};
 use drey_core::executor::overlay::Unread;
 use drey_core::executor::{FinishedRound, Interpreter, Outcome, Overlay, Round, Task};
+use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Operation, Owner, Reply, Request, Write, WriteId};
-use drey_core::{Error, GroupId, RequestId, Term};
+use drey_core::{Error, GroupId, RequestId, Term, internal};
 
 use super::Process;
 use crate::checkers::waiters::Blocked;
@@ -138,7 +139,9 @@ impl Interpreter for Tasks {
                 Verb::Witness => self.witnesses.run(program, view),
                 Verb::ExpireField => fields::run(program, view),
                 Verb::Replicate => collections::imports::increment(program.number, view),
-                Verb::PushOperation | Verb::PopOperation => unreachable!("their tasks have operations"),
+                Verb::PushOperation | Verb::PopOperation | Verb::Operations => {
+                    unreachable!("their tasks have operations")
+                }
             };
             return programs::outcome(result, view);
         }
@@ -183,7 +186,15 @@ impl Process {
         {
             waiting = Some((id, WaitingWrite { key: key.clone(), group, term: status.term, lists: BTreeSet::new() }));
         }
-        running.inbox.request(id, request).inspect(|()| self.tasks.waiting_writes.extend(waiting))
+        let mut request = internal::Request::from(request);
+        // The watchers of a real node use this read, which has no released form. No reply is too large for these.
+        if let internal::Operation::Read(_, _, op) = &mut request.operation
+            && let internal::ReadOp::Changes(read) = op
+            && read.bytes_max == REPLY_BYTES_MAX
+        {
+            *op = internal::ReadOp::ChangesUpTo(read.clone());
+        }
+        running.inbox.add_request(id, request).inspect(|()| self.tasks.waiting_writes.extend(waiting))
     }
 
     /// Runs a round. Its shard gets the result later, so other writes can come between.

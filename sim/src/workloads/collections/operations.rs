@@ -61,7 +61,7 @@ pub(crate) fn is_first_push(element: u64, returned: &[Returned]) -> bool {
 pub(crate) fn run(task: &Task, view: &mut Overlay, blocked: &mut Blocked) -> Outcome {
     let outcome = run_operations(task, view);
     let last = Operation::all_of(&task.program).last().expect("it has one");
-    let queue = usize::from(last.key() == Ok(key_of(1)));
+    let Some(queue) = (0..2).find(|queue| last.key() == Ok(key_of(*queue))) else { return outcome };
     match view.collection(&key_of(queue)) {
         Ok(list) => blocked.leaves(queue, list.map_or(0, |list| list.len()), !last.verb.is_pop()),
         Err(_) => blocked.forget_lens(),
