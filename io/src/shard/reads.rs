@@ -47,6 +47,11 @@ fn places(list_bytes: usize) -> usize {
 }
 
 impl Admitted {
+    /// Takes out the reads that need more than one place.
+    pub(crate) fn take_large(&mut self) -> Admitted {
+        Admitted { reads: self.reads.extract_if(.., |(_, read)| places(read.list_bytes()) > 1).collect(), ..*self }
+    }
+
     /// Returns how many places they take in a queue.
     pub(crate) fn places(&self) -> usize {
         self.reads.iter().map(|(_, read)| places(read.list_bytes())).sum()
@@ -181,8 +186,8 @@ impl Reads {
         let views = self.reader.close_idle_views(now_ms);
         if !views.is_empty() {
             handle.push(Input::Storage(self.reader.report(Vec::new())));
-            // The last view of a write buffer frees it.
-            self.pool.submit([(Lane::Background, ClientId::default(), Box::new(move || drop(views)) as Job)]);
+            // The last view of a write buffer frees it. If this lane hangs, no further scan ends.
+            self.pool.submit([(Lane::Ranges, ClientId::default(), Box::new(move || drop(views)) as Job)]);
         }
     }
 }

@@ -23,8 +23,10 @@ use super::handle::ShardHandle;
 use super::published::{Latest, Published, User};
 use super::reads::{Admitted, Reads};
 
-/// A shard never waits for more reads than this.
-const WORKER_READS_MAX: usize = WATCHES_WAITING_MAX + REQUESTS_PENDING_MAX;
+/// A shard never waits for more reads than this, if the end of each counts as another one.
+const WORKER_READS_MAX: usize = 2 * WATCHES_WAITING_MAX + REQUESTS_PENDING_MAX;
+/// The places of the large reads that are admitted, of the last ones among them, and of all small ones.
+const ADMITTED_PLACES_MAX: usize = 3 * REQUESTS_PENDING_MAX;
 
 /// A storage worker of any engine, which its thread may be using.
 pub(crate) trait InlineWorker: Send + Sync {
@@ -77,6 +79,8 @@ struct OrderedJobs {
     in_thread: usize,
     /// The number of reads since the worker last finished a job.
     unanswered_reads: usize,
+    /// The highest ticket that the worker got. Later requests have higher ones.
+    last_ticket: Ticket,
 }
 
 impl StorageJobs {
@@ -86,7 +90,7 @@ impl StorageJobs {
         reads: Reads,
         copies: Copies,
     ) -> StorageJobs {
-        let ordered = OrderedJobs { worker, thread, of_turn: Vec::new(), in_thread: 0, unanswered_reads: 0 };
+        let ordered = OrderedJobs::new(worker, thread);
         StorageJobs {
             copies,
             reads,
@@ -110,17 +114,24 @@ impl StorageJobs {
             return self.ordered.of_turn.push(job);
         };
         let mut of_worker: Vec<_> = reads.extract_if(.., |(_, read)| read.needs_worker()).collect();
-        let refused = self.ordered.take_excess(&mut of_worker);
-        if !refused.is_empty() {
-            self.refused.push(Admitted { group, reads: refused, clock_ms });
-        }
+        let excess = self.ordered.take_excess(&mut of_worker);
+        self.refuse(Admitted { group, reads: excess, clock_ms });
         if !of_worker.is_empty() {
             self.ordered.of_turn.push(StorageJob::Read { group, reads: of_worker, now_ms, clock_ms });
         }
-        if !reads.is_empty() {
-            let admitted = Admitted { group, reads, clock_ms };
+        let mut admitted = Admitted { group, reads, clock_ms };
+        if self.admitted_places > REQUESTS_PENDING_MAX {
+            self.refuse(admitted.take_large());
+        }
+        if !admitted.reads.is_empty() {
             self.admitted_places += admitted.places();
             self.admitted.push_back(admitted);
+        }
+    }
+
+    fn refuse(&mut self, admitted: Admitted) {
+        if !admitted.reads.is_empty() {
+            self.refused.push(admitted);
         }
     }
 
@@ -152,9 +163,7 @@ impl StorageJobs {
             self.start_reads(&latest, now_ms, handle);
         }
         // The storage thread does not answer. The oldest reads have timed out by now.
-        while self.admitted.len() > 1
-            && let Some(oldest) = self.admitted.pop_front_if(|_| self.admitted_places > REQUESTS_PENDING_MAX)
-        {
+        while let Some(oldest) = self.admitted.pop_front_if(|_| self.admitted_places > ADMITTED_PLACES_MAX) {
             self.admitted_places = self.admitted_places.saturating_sub(oldest.places());
             self.refused.push(oldest);
         }
@@ -221,16 +230,24 @@ impl StorageJobs {
 }
 
 impl OrderedJobs {
+    fn new(worker: Arc<dyn InlineWorker>, thread: mpsc::Sender<StorageRequest>) -> OrderedJobs {
+        OrderedJobs { worker, thread, of_turn: Vec::new(), in_thread: 0, unanswered_reads: 0, last_ticket: Ticket(0) }
+    }
+
     /// Takes out the reads that must be refused. While the thread hangs, watches time out and begin again, and its
     /// queue would keep all their reads.
     fn take_excess(&mut self, reads: &mut Vec<TicketedRead>) -> Vec<TicketedRead> {
         if self.in_thread == 0 {
             self.unanswered_reads = 0;
         }
-        let is_excess = |(_, read): &mut TicketedRead| {
-            let is_new = !matches!(read, ReadOp::ChangesEnd);
-            self.unanswered_reads += usize::from(is_new);
-            is_new && self.unanswered_reads > WORKER_READS_MAX
+        let is_excess = |(ticket, read): &mut TicketedRead| {
+            self.unanswered_reads += 1;
+            if self.unanswered_reads <= WORKER_READS_MAX {
+                self.last_ticket = self.last_ticket.max(*ticket);
+                return false;
+            }
+            // The worker would otherwise keep this watch.
+            !(matches!(read, ReadOp::ChangesEnd) && *ticket <= self.last_ticket)
         };
         reads.extract_if(.., is_excess).collect()
     }
@@ -295,8 +312,7 @@ mod tests {
     fn done_inline(earlier: usize, turn: &[StorageJob]) -> usize {
         let (sender, thread) = mpsc::channel();
         let worker = Arc::new(Refusing(GroupId(2), Published::default()));
-        let mut jobs =
-            OrderedJobs { worker, thread: sender, of_turn: turn.to_vec(), in_thread: earlier, unanswered_reads: 0 };
+        let mut jobs = OrderedJobs { of_turn: turn.to_vec(), in_thread: earlier, ..OrderedJobs::new(worker, sender) };
         let mut done = 0;
         jobs.flush(|_| done += 1);
         assert!(thread.try_iter().eq(turn[done..].iter().cloned().map(StorageRequest::Job)));
@@ -307,13 +323,14 @@ mod tests {
     #[test]
     fn a_hanging_thread_gets_a_bounded_number_of_reads_and_all_their_ends() {
         let worker = Arc::new(Refusing(GroupId(2), Published::default()));
-        let mut jobs =
-            OrderedJobs { worker, thread: mpsc::channel().0, of_turn: Vec::new(), in_thread: 1, unanswered_reads: 0 };
-        let attempt = || vec![(Ticket(1), ReadOp::Members), (Ticket(1), ReadOp::ChangesEnd)];
-        assert!((0..WORKER_READS_MAX).all(|_| jobs.take_excess(&mut attempt()).is_empty()));
-        assert_eq!(jobs.take_excess(&mut attempt()), attempt()[..1]);
+        let mut jobs = OrderedJobs { in_thread: 1, ..OrderedJobs::new(worker, mpsc::channel().0) };
+        let attempt = |ticket| vec![(Ticket(ticket), ReadOp::Members), (Ticket(ticket), ReadOp::ChangesEnd)];
+        let next = WORKER_READS_MAX as u64 / 2;
+        assert!((0..next).all(|ticket| jobs.take_excess(&mut attempt(ticket)).is_empty()));
+        assert_eq!(jobs.take_excess(&mut attempt(next)), attempt(next));
+        assert_eq!(jobs.take_excess(&mut vec![(Ticket(next - 1), ReadOp::ChangesEnd)]), []);
         jobs.in_thread = 0;
-        assert_eq!(jobs.take_excess(&mut attempt()), []);
+        assert_eq!(jobs.take_excess(&mut attempt(next)), []);
     }
 
     #[test]
