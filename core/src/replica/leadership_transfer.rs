@@ -27,7 +27,8 @@ pub(super) struct Succession {
 impl Replica {
     /// Returns the rank of this replica on a node with this rank.
     pub(crate) fn own_rank(&self, of_node: LeaderRank) -> LeaderRank {
-        LeaderRank { is_healthy: of_node.is_healthy && self.lag.lag != Lag::Stalled, ..of_node }
+        let is_stalled = self.lag.lag == Lag::Stalled && !is_on(Mutation::HangingDiskLeads);
+        LeaderRank { is_healthy: of_node.is_healthy && !is_stalled, ..of_node }
     }
 
     /// As a leader: returns the rank of a follower, if it has answered a heartbeat.
