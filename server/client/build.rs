@@ -15,6 +15,8 @@ fn generate() {
         .build_server(false)
         .build_transport(false)
         .bytes(".")
+        // It had these in earlier releases, and prost does not derive them for a list of messages.
+        .message_attribute(".drey.v1.Token", "#[derive(Eq, Hash)]")
         .codec_path("crate::codec::Codec")
         .emit_rerun_if_changed(false)
         .compile_fds(descriptors)
