@@ -21,6 +21,8 @@ const SEGMENT_COST_BYTES_MIN: u64 = 16 << 10;
 const SEGMENTS_PER_BASE_MIN: u64 = 4;
 /// A base that seems to be from further in the future cannot serve a restore to a time.
 const CLOCK_ERROR_MS_MAX: u64 = 60_000;
+/// The correct clocks of two leaders can differ by so much.
+const CLOCK_SKEW_MS_MAX: u64 = 1_000;
 /// While writes are so recent, the last one tells well enough how far the backup is.
 const RECENT_MS: u64 = 500;
 
@@ -144,7 +146,10 @@ impl Shipper<'_> {
         if !entries.is_empty() {
             bytes = Segment::new(self.folder, tip, last, entries).put(self.objects)?.max(SEGMENT_COST_BYTES_MIN);
         }
-        let known_ms = last.time_ms.max(before.complete_ms().unwrap_or(0)).min(now_ms);
+        // A time in the future comes from a wrong clock. It does not mean that the backup is complete until now.
+        let times = [last.time_ms, before.complete_ms().unwrap_or(0)];
+        let past_ms = times.into_iter().filter(|time_ms| *time_ms <= now_ms + CLOCK_SKEW_MS_MAX).max();
+        let known_ms = past_ms.unwrap_or(tip.timeline).min(now_ms);
         self.advance(&before, |progress| {
             progress.current = Some(Tip { position: last, ..tip });
             progress.log_bytes += bytes;

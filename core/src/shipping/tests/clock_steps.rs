@@ -54,3 +54,51 @@ fn only_an_uncertain_moment_gets_a_warning() {
     assert_eq!(restores(&[0, HOUR_MS, 0], 1), [(1, false), (2, true), (3, false)]);
     assert_eq!(restores(&[0, HOUR_MS, HOUR_MS], 1), [(1, true), (2, true), (3, true)]);
 }
+
+/// Its clock shows 50 s, and it has far more entries than this one.
+struct CatchingUp(Position);
+
+impl Leader for CatchingUp {
+    fn now_ms(&self) -> u64 {
+        50_000
+    }
+
+    fn epoch(&self) -> u64 {
+        0
+    }
+
+    fn confirm(&self) -> Option<()> {
+        Some(())
+    }
+
+    fn tail(&self, _: Option<Position>, _: usize) -> Option<Tail> {
+        let Position { index, term, .. } = self.0;
+        let entry = Committed { index, term, commands: Bytes::new(), wants_replies: false, configuration: None };
+        Some(Tail::Follows { entries: vec![entry], last: self.0, has_more: true })
+    }
+
+    fn base(&self) -> Option<Base> {
+        None
+    }
+}
+
+#[test]
+fn a_clock_that_was_ahead_does_not_make_a_lagging_backup_complete() {
+    let setting = BackupSetting { place: "a".to_owned(), keep_ms: 600_000, recipients: Vec::new(), since_ms: 0 };
+    let destination = &Destination { setting, interval_ms: 1_000, fork: 0 };
+    for (before_ms, time_ms, after_ms) in [(250, 200, 250), (90_000, 200, 200), (150, 90_000, 150), (90_000, 90_000, 1)]
+    {
+        let leader = &CatchingUp(Position { time_ms, ..at(2) });
+        let before = reach(1, 1, before_ms);
+        let progress = &std::sync::Mutex::new(Progress {
+            current: Some(before.tip),
+            base: Some(progress::ShippedBase { written_ms: 100, bytes: 1, keys: 0 }),
+            reaches: vec![before],
+            ..Progress::new(FOLDER.group, destination.hash())
+        });
+        let objects = &Names::default();
+        let shipper = Shipper { leader, objects, folder: FOLDER, destination, progress, object_bytes: 1 };
+        shipper.ship_log(false).unwrap();
+        assert_eq!(progress.lock().unwrap().complete_ms(), Some(after_ms));
+    }
+}
