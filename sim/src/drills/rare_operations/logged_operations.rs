@@ -4,10 +4,10 @@
 use bytes::Bytes;
 use drey_core::collection::Kind;
 use drey_core::collection::internal::{ITEMS_MAX, POPPED_BYTES_MAX, ProgramBuilder, Returned, Verb};
-use drey_core::operation::{ExtendedWrite, Reply};
+use drey_core::operation::{ExtendedWrite, Reply, Write};
 
 use super::collections::{archived_parts, load, part};
-use crate::drills::client::{DrillClient, Stop, broken, ensure, key, put};
+use crate::drills::client::{DrillClient, Stop, all_served, broken, create_bucket, ensure, key, put};
 use crate::workloads::collections::operations::returned;
 use crate::workloads::programs::request_of_operations;
 
@@ -26,6 +26,7 @@ pub(super) fn logged_operations(client: &mut DrillClient<'_>) -> Result<(), Stop
     let built = build(1, &large).or(build(ITEMS_MAX / 2, &element));
     ensure("a program and its arguments are bounded", built.is_none(), built)?;
 
+    client.host = client.world.leader_host(client.group()).ok_or(Stop::Interrupted)?;
     let list = |name, element: &str| part(name, Kind::List, &[element; 4]);
     load(client, vec![list("large", &large), list("list", &element), part("set", Kind::Set, &["a"])])?;
     let mut appended = list("large", "small");
@@ -36,13 +37,16 @@ pub(super) fn logged_operations(client: &mut DrillClient<'_>) -> Result<(), Stop
     let refused: [(Verb, &str, &[&str]); 3] =
         [(Verb::PushBack, "set", &["a"]), (Verb::PushBack, "plain", &["a"]), (Verb::PopFront, "large", &[])];
     for operation in refused {
+        begin_logging(client)?;
         let found = run(client, &[operation])?;
         ensure("an operation leaves other types and large elements to its command", found.is_empty(), found)?;
     }
+    begin_logging(client)?;
     let found = run(client, &[(Verb::AddMembers, "set", &["a"])])?;
     ensure("a set has a member once", found == [Returned::Count(0)], found)?;
     let after = archived_parts(client)?;
     ensure("these operations have no effect", after == before, after)?;
+    begin_logging(client)?;
     for expected in [3, 1] {
         let found = run(client, &[(Verb::PopFront, "list", [].as_slice()); 4])?;
         let popped = found.iter().filter(|it| matches!(it, Returned::Element(Some(_)))).count();
@@ -50,11 +54,22 @@ pub(super) fn logged_operations(client: &mut DrillClient<'_>) -> Result<(), Stop
     }
     expiring_fields(client)?;
 
-    client.use_new_bucket();
-    client.create(None, None)?;
-    client.extended(ExtendedWrite::SetHistory { keep_ms: Some(1_000) })?;
+    begin_logging(client)?;
+    let history = ExtendedWrite::SetHistory { keep_ms: Some(1_000) }.into_write().expect("it is valid");
+    let replacement = [Write::DropBucket { created_version: None }, create_bucket(None, None), history];
+    all_served(&client.request_all(replacement.map(|write| client.write(write)))?)?;
     let found = run(client, &[(Verb::PushBack, "list", &["a"])])?;
     ensure("an operation creates no collection in a history", found.is_empty(), found)
+}
+
+/// An idle executor forgets its refusals, and a busy one logs its rounds after a few have had effects.
+fn begin_logging(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.world.run_for(3 * client.plan.timing.tick_ms)?;
+    for _ in 0..3 {
+        run(client, &[(Verb::PushBack, "queue", &["a"])])?;
+        run(client, &[(Verb::PopFront, "queue", &[])])?;
+    }
+    Ok(())
 }
 
 /// Adds fields to a hash whose other fields keep expiring.
