@@ -42,7 +42,7 @@ KEYS = OPTIONS.mib * MIB // VALUE_BYTES
 
 
 def new_node(cleanup, directory, name):
-    options = ["--engine", OPTIONS.engine]
+    options = ["--engine", OPTIONS.engine, "--memory", f"{OPTIONS.memory_mib}MiB"]
     if OPTIONS.snapshot_rate:
         options += ["--snapshot-rate", OPTIONS.snapshot_rate]
     node = Node(name, f"127.0.0.1:{free_ports(1)[0]}", directory / name, directory / f"{name}.log", options)
