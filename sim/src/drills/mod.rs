@@ -6,7 +6,6 @@
 //!
 //! `README.md` in this folder lists what each drill checks.
 
-mod access;
 mod administration;
 mod buckets;
 mod cached_replies;
@@ -44,7 +43,7 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::world::World;
 use client::{DrillClient, Stop};
-use rare_operations::{large_operations, rare_operations};
+use rare_operations::{access, large_operations, rare_operations};
 
 /// The memory for recent changes in drills with real sizes.
 const CHANGES_BYTES_MAX: usize = 16 << 20;

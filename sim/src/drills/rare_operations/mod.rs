@@ -1,6 +1,7 @@
 //! Requests that need a state which random clients seldom have. Most are cheap, so they follow the most
 //! frequent drill.
 
+pub(super) mod access;
 mod archives;
 mod collections;
 mod fields;

@@ -9,15 +9,15 @@ use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{Command, Operation};
 use drey_core::system::Identities;
 
-use super::client::{DrillClient, Stop, broken, empty_range, ensure, prefix};
-use super::members::read_members;
+use crate::drills::client::{DrillClient, Stop, broken, empty_range, ensure, prefix};
+use crate::drills::members::read_members;
 
 const USER: &str = "drill-user";
 const ROLE: &str = "drill-role";
 const CERTIFICATE: &str = "1f drill-user";
 
 /// A change takes effect once, and only on the records that its author has read.
-pub(super) fn users_and_roles(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+pub(in crate::drills) fn users_and_roles(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let first = read(client)?;
     refusals(client, &first)?;
     let holder = User { roles: vec![ROLE.to_owned()], ..user() };
