@@ -12,28 +12,24 @@ use drey_core::system::Identities;
 use crate::drills::client::{DrillClient, Stop, broken, empty_range, ensure, prefix};
 use crate::drills::members::read_members;
 
-const USER: &str = "drill-user";
-const ROLE: &str = "drill-role";
-const CERTIFICATE: &str = "1f drill-user";
-
 /// A change takes effect once, and only on the records that its author has read.
 pub(in crate::drills) fn users_and_roles(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let first = read(client)?;
     refusals(client, &first)?;
-    let holder = User { roles: vec![ROLE.to_owned()], ..user() };
+    let holder = User { roles: vec![name()], ..user() };
     client.fails("a user has only roles that exist", put(&first, [holder.clone().into()]), "not_found")?;
-    let revoked = Record::RevokedCertificate(CERTIFICATE.to_owned());
+    let revoked = Record::RevokedCertificate(name());
     let creation = put(&first, [role(&["old"]), holder.clone().into(), revoked]);
     client.succeeds(creation.clone())?;
     let created = read(client)?;
-    ensure("a certificate is revoked", created.is_revoked(CERTIFICATE), &created)?;
+    ensure("a certificate is revoked", created.is_revoked(&name()), &created)?;
     client.succeeds(creation)?;
     client.fails("an outdated change is refused", put(&first, [role(&["lost"])]), "condition_failed")?;
     ensure("repeated and refused changes have no effect", read(client)? == created, &created)?;
 
     client.succeeds(put(&created, [role(&["all*", "new", "old"])]))?;
     let reordered = read(client)?;
-    let privileges = Privileges::of(reordered.user(USER).ok_or_else(|| broken("a user stays", USER))?, &reordered);
+    let privileges = Privileges::of(reordered.user(&name()).ok_or_else(|| broken("a user stays", name()))?, &reordered);
     ensure("a user keeps its keyspace", privileges.named_buckets().next() == Some("old"), &reordered)?;
 
     let grant = |level| KeyGrant { buckets: Buckets::Databases, keys: KeyRange::default(), level };
@@ -41,14 +37,14 @@ pub(in crate::drills) fn users_and_roles(client: &mut DrillClient<'_>) -> Result
         let changed = User { is_enabled, grants: vec![grant(Level::Read), grant(Level::WriteOnly)], ..holder.clone() };
         let change = put(&read(client)?, [changed.into()]);
         client.succeeds(change)?;
-        let found = read(client)?.get(USER).map(|identity| identity.grants.len());
+        let found = read(client)?.get(&name()).map(|identity| identity.grants.len());
         ensure("an identity overstates no rights of its user", found == Some(whole_grants), found)?;
     }
 
-    let left = remove(client, RecordName::Role(ROLE.to_owned()))?;
-    ensure("users lose a removed role", left.user(USER).is_some_and(|user| user.roles.is_empty()), left)?;
-    remove(client, RecordName::RevokedCertificate(CERTIFICATE.to_owned()))?;
-    let left = remove(client, RecordName::User(USER.to_owned()))?;
+    let left = remove(client, RecordName::Role(name()))?;
+    ensure("users lose a removed role", left.user(&name()).is_some_and(|user| user.roles.is_empty()), left)?;
+    remove(client, RecordName::RevokedCertificate(name()))?;
+    let left = remove(client, RecordName::User(name()))?;
     ensure("only the other records are left", left.records().eq(first.records()), &left)
 }
 
@@ -79,14 +75,19 @@ fn refusals(client: &mut DrillClient<'_>, read: &Identities) -> Result<(), Stop>
     Ok(())
 }
 
+/// The user, the role and the certificate share it, and must still be separate records.
+fn name() -> String {
+    "drilled".to_owned()
+}
+
 fn user() -> User {
-    User::new(USER.to_owned(), 1)
+    User::new(name(), 1)
 }
 
 fn role(buckets: &[&str]) -> Record {
     let grant =
         |name: &&str| KeyGrant { buckets: Buckets::Named((*name).to_owned()), keys: prefix("k"), level: Level::Write };
-    Role { name: ROLE.to_owned(), grants: buckets.iter().map(grant).collect() }.into()
+    Role { name: name(), grants: buckets.iter().map(grant).collect() }.into()
 }
 
 fn read(client: &mut DrillClient<'_>) -> Result<Identities, Stop> {
