@@ -15,3 +15,4 @@ mod ports;
 mod refusals;
 mod sockets;
 mod stores;
+mod tasks;

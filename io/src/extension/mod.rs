@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::executor::internal::run_operations;
-use drey_core::executor::{Interpreter, Outcome, Overlay, Round, Task, Waiter};
+use drey_core::executor::{Interpreter, Outcome, Overlay, Task, Waiter};
 use drey_core::internal::Reply;
 use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::operation::Owner;
@@ -26,6 +26,7 @@ use crate::node::shared::Shared;
 use crate::shard::handle::ShardHandle;
 use crate::shard::mail::Mail;
 use crate::shard::published::Latest;
+use crate::shard::rounds::WaitingRound;
 use crate::threads::mailbox::{self, reply};
 use questions::Request;
 
@@ -138,15 +139,15 @@ impl ShardHandle {
     }
 
     /// Lets the pool run a round.
-    pub(crate) fn start_round(&self, round: Round, latest: Arc<Latest>) {
-        let (shared, owner) = (&self.node.shared, round.owner());
+    pub(crate) fn start_round(&self, round: WaitingRound, latest: Arc<Latest>) {
+        let (shared, owner) = (&self.node.shared, round.owner);
         let (extension, mailbox) =
             (shared.extension.get().cloned(), self.node.mailboxes[self.shard.0 as usize].clone());
         let questions = self.node.mailboxes[0].clone();
         let task_memory_bytes = shared.task_pool.task_memory_bytes;
         let job = move || {
             let mut interpreter = TimedInterpreter { extension, began: Instant::now(), task_memory_bytes };
-            let finished = round.run(latest.view(), &mut interpreter);
+            let finished = round.take().run(latest.view(), &mut interpreter);
             if !finished.woken().is_empty()
                 && let Some(question) = interpreter.extension.and_then(|extension| extension.wake(finished.woken()))
             {

@@ -12,6 +12,7 @@ pub(crate) mod mail;
 pub(crate) mod main_loop;
 pub(crate) mod published;
 pub(crate) mod reads;
+pub(crate) mod rounds;
 mod spool_file;
 pub(crate) mod storage_jobs;
 pub(crate) mod storage_thread;

@@ -22,6 +22,7 @@ use super::copies::Copies;
 use super::handle::ShardHandle;
 use super::published::{Latest, Published, User};
 use super::reads::{Admitted, Reads};
+use super::rounds::{WaitingRound, WaitingRounds};
 
 /// A shard never waits for more reads than this, if the end of each counts as another one.
 const WORKER_READS_MAX: usize = 2 * WATCHES_WAITING_MAX + REQUESTS_PENDING_MAX;
@@ -63,7 +64,8 @@ pub(crate) struct StorageJobs {
     admitted_places: usize,
     refused: Vec<Admitted>,
     /// The rounds of tasks that wait for a view.
-    rounds: Vec<Round>,
+    rounds: Vec<WaitingRound>,
+    waiting_rounds: WaitingRounds,
     preparations: Vec<Preparation>,
     view_asked_by: Option<User>,
     ordered: OrderedJobs,
@@ -98,6 +100,7 @@ impl StorageJobs {
             admitted_places: 0,
             refused: Vec::new(),
             rounds: Vec::new(),
+            waiting_rounds: WaitingRounds::default(),
             preparations: Vec::new(),
             view_asked_by: None,
             ordered,
@@ -137,7 +140,7 @@ impl StorageJobs {
 
     /// Adds a round of this turn.
     pub(crate) fn push_round(&mut self, round: Round) {
-        self.rounds.push(round);
+        self.rounds.push(self.waiting_rounds.add(round));
     }
 
     /// Lets an open snapshot continue at another chunk, before the jobs of this turn.
@@ -169,6 +172,7 @@ impl StorageJobs {
         }
         self.refused.drain(..).for_each(|reads| self.reads.refuse(reads, handle));
         self.reads.flush(now_ms, handle);
+        self.waiting_rounds.sweep(now_ms);
         self.ordered.flush(|done| handle.push(Input::Storage(done)));
         self.preparations.drain(..).for_each(|entry| self.ordered.send(StorageRequest::Prepare(entry)));
     }
