@@ -9,6 +9,7 @@ use drey_core::operation::keyspace::Query;
 use drey_core::operation::{KeyValue, ReadMode};
 use drey_core::{Error, Version};
 use drey_service::TIMEOUT_DEFAULT_MS;
+use memchr::memmem::Finder;
 
 use crate::request::Request;
 
@@ -89,6 +90,8 @@ impl Selection<'_> {
         let version = keyspace.0.describe(mode, TIMEOUT_DEFAULT_MS).await?.header.version;
         let mut state = State { version, ..State::default() };
         let mut bytes = 0;
+        // Preparing the search reads the whole separator, which can be far longer than the keys.
+        let separator = Finder::new(separator);
         for query in self.queries(Some(version)) {
             let mut next = Some(query);
             while let Some(query) = next {
@@ -100,7 +103,7 @@ impl Selection<'_> {
                 for mut found in page.entries {
                     state.count += 1;
                     state.newest = state.newest.max(found.entry.version);
-                    let child = child_of(&found.entry.key, self.request.argument.len(), separator);
+                    let child = child_of(&found.entry.key, self.request.argument.len(), &separator);
                     if state.entries.last().is_none_or(|last| last.entry.key != child) {
                         // A slice would keep the page in memory.
                         found.entry.key = Bytes::copy_from_slice(child);
@@ -124,7 +127,7 @@ impl Selection<'_> {
 }
 
 /// Cuts a key behind the first separator after its prefix.
-fn child_of<'a>(key: &'a [u8], prefix_len: usize, separator: &str) -> &'a [u8] {
-    let at = memchr::memmem::find(&key[prefix_len..], separator.as_bytes());
-    at.map_or(key, |at| &key[..prefix_len + at + separator.len()])
+fn child_of<'a>(key: &'a [u8], prefix_len: usize, separator: &Finder) -> &'a [u8] {
+    let at = separator.find(&key[prefix_len..]);
+    at.map_or(key, |at| &key[..prefix_len + at + separator.needle().len()])
 }

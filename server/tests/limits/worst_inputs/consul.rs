@@ -41,7 +41,7 @@ pub(super) fn inputs() -> Vec<Input> {
         call("GET /v1/kv/", "all keys", "?recurse&pretty", "").within(WHOLE_RESPONSE),
         call("GET /v1/kv/", "all names", "?keys", ""),
         call("GET /v1/kv/", "the folders of all keys", "?keys&separator=/", ""),
-        call("GET /v1/kv/", "a long separator", &format!("small/?keys&separator={long}"), ""),
+        call("GET /v1/kv/", "a long separator", &format!("small/?keys&separator={}", "-".repeat(60_000)), ""),
         call("GET /v1/kv/", "the largest index", &format!("small/?keys&index={}&wait=9999h", u64::MAX), ""),
         call("PUT /v1/kv/", "the largest flags", &format!("flagged?flags={}", u64::MAX), &endless),
         call("PUT /v1/kv/", "a long session", &format!("a?acquire={long}"), "").refused("UUID"),
