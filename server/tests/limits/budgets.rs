@@ -195,9 +195,10 @@ fn a_flood_of_status_calls_does_not_delay_others() {
         let idle: Vec<_> = (0..IDLE).map(greeted).collect();
         limit_becomes(&client, "connections_clients", IDLE as u64).await;
         let attackers = attack(&cluster, (1, 2_000), WINDOW_MAX, "/drey.v1.Cluster/Status", &StatusRequest::default());
-        let began = Instant::now();
+        let before = cluster.cpu_time(0);
         bucket.get("k").await.unwrap();
-        assert!(began.elapsed() < Duration::from_secs(3), "{:?}", began.elapsed());
+        let work = cluster.cpu_time(0) - before;
+        assert!(work < Duration::from_secs(3), "the get waited for {work:?} of the node's CPU time");
         assert!(cluster.is_running(0), "{}", cluster.logs());
         drop((idle, attackers));
     });

@@ -291,6 +291,16 @@ impl Cluster {
         (bytes("VmRSS:"), bytes("VmHWM:"))
     }
 
+    /// Returns the CPU time that a node has used. Unlike the time on a clock, it does not grow with other load.
+    pub(crate) fn cpu_time(&self, node: usize) -> Duration {
+        let process = self.processes[node].as_ref().unwrap().id();
+        let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap();
+        // `utime` and `stime` are the 12th and 13th field after the program's name.
+        let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
+        let ticks: u64 = fields.skip(11).take(2).map(|field| field.parse::<u64>().unwrap()).sum();
+        Duration::from_millis(1_000 * ticks / rustix::param::clock_ticks_per_second())
+    }
+
     /// Returns a node's log.
     pub(crate) fn log(&self, node: usize) -> String {
         std::fs::read_to_string(self.log_path(node)).unwrap_or_default()
