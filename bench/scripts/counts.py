@@ -29,6 +29,8 @@ from speed import run, summary_of
 
 KEYS = 1_000
 REQUESTS = 500
+# A flush of earlier writes adds about 13,000 instructions to each request of a run, and it can span two runs.
+RUNS = 4
 IDLE_S = 2
 TOLERANCE = 1.03
 SET = f"SET key:__rand_int__ {'x' * 256}"
@@ -139,7 +141,7 @@ def count_rows(node: Node, bench: pathlib.Path, counter: Counter) -> dict[str, l
     for row in ROWS:
         send(node, bench, row, 0)
         # Periodic work, such as a flush, only adds to a run.
-        measured[row] = min(during(partial(send, node, bench, row, seed)) for seed in (1, 2))
+        measured[row] = min(during(partial(send, node, bench, row, seed)) for seed in range(1, RUNS + 1))
     idle, idle_s = min(during(partial(time.sleep, IDLE_S)) for _ in range(2))
     return {
         row: [(busy - calm * took_s / idle_s) / REQUESTS / ROWS[row][1] for busy, calm in zip(sums, idle, strict=True)]
