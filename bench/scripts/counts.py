@@ -29,7 +29,7 @@ from speed import run, summary_of
 
 KEYS = 1_000
 REQUESTS = 500
-# A flush of earlier writes adds about 13,000 instructions to each request of a run, and it can span two runs.
+# A flush of earlier writes adds about 13,000 instructions to each request of a run. It might span two runs.
 RUNS = 4
 IDLE_S = 2
 TOLERANCE = 1.03
