@@ -1,6 +1,7 @@
 //! `drey start`: runs a node in the foreground until a signal or an error stops it.
 
 mod admin;
+mod early_clients;
 mod parent;
 mod ports;
 mod recover;
@@ -27,6 +28,7 @@ use drey_tls::ClusterSecret;
 use futures_lite::future::block_on;
 
 use crate::listen;
+use early_clients::EarlyClients;
 use parent::stop_with_parent;
 use reload::Reloader;
 pub use reload::reload;
@@ -164,13 +166,14 @@ impl NodeFailure {
 
 /// Runs a node until it stops. Completes a pending repair first.
 fn run_node(
-    config: Config,
+    mut config: Config,
     args: &Settings,
     admin_token: Option<&str>,
     stopper: &Stopper,
     reloader: &Reloader,
 ) -> Result<End, NodeFailure> {
     let scheme = if config.certificates.certificate.is_some() { "https" } else { "http" };
+    let early_clients = EarlyClients::hold(&mut config);
     let node = start_node(config, args)?;
     let refused = |why: String| NodeFailure::other(why, (Exit::Refused, String::new()));
     redis::start(&node, args).map_err(refused)?;
@@ -187,6 +190,7 @@ fn run_node(
             tracing::error!(%error, "cannot create the first administrator");
         }
     }
+    early_clients.release();
     announce(&node, args, scheme);
     match node.wait() {
         Ok(()) => Ok(End::Stopped),

@@ -11,6 +11,7 @@ use drey_io::runtime::RuntimeKind;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::ports::reserve_address;
+use crate::support::processes::Cluster;
 
 /// A running `drey` process. Dropping it ends the process.
 struct Running {
@@ -296,4 +297,15 @@ fn killing_the_demonstration_stops_its_nodes() {
     // Sends SIGKILL.
     drop(demo);
     wait_until_gone(pids);
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn a_node_that_has_replied_to_a_client_shuts_down_gracefully() {
+    // This delays each thread that the start creates, also those after the listener. With `-D`, the node is the child.
+    let slow_start = "strace -D -e trace=clone,clone3 -e inject=clone,clone3:delay_exit=300000";
+    let program: Vec<&str> = slow_start.split(' ').chain([env!("CARGO_BIN_EXE_drey")]).collect();
+    let mut cluster = Cluster::start_through(&program);
+    assert!(cluster.metrics(0).starts_with("HTTP/1.1 200"));
+    cluster.stop(0);
 }
