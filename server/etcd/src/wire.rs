@@ -36,7 +36,7 @@ pub(crate) async fn decode<Q: Request>(call: &Call, format: Format, bytes: Bytes
     let len = bytes.len();
     let bytes = match len {
         ..=SMALL_BYTES_MAX => Decodable::without_items(bytes),
-        _ => Box::pin(admit::<Q>(call, format, bytes)).await?,
+        _ => Box::pin(admit(call, TypeId::of::<Q>(), format, bytes)).await?,
     };
     match format {
         Format::Grpc if len <= USUAL_BYTES_MAX => from_protobuf(bytes),
@@ -49,25 +49,34 @@ pub(crate) async fn decode<Q: Request>(call: &Call, format: Format, bytes: Bytes
 }
 
 /// Refuses a request that is far above the limits, or waits for the memory of its items.
-async fn admit<Q: Request>(call: &Call, format: Format, bytes: Bytes) -> Served<Decodable> {
-    let limits = EtcdLimits::of(call.client());
-    let is_txn = TypeId::of::<Q>() == TypeId::of::<TxnRequest>();
-    if bytes.len() > USUAL_BYTES_MAX && !is_txn && TypeId::of::<Q>() != TypeId::of::<PutRequest>() {
+async fn admit(call: &Call, request: TypeId, format: Format, bytes: Bytes) -> Served<Decodable> {
+    let is_txn = request == TypeId::of::<TxnRequest>();
+    let is_oversized = bytes.len() > USUAL_BYTES_MAX;
+    if is_oversized && !is_txn && request != TypeId::of::<PutRequest>() {
         return Err(TOO_LARGE.into());
     }
-    let (mut items, items_max) = (0, requests::items_max(limits));
-    let is_small = match format {
-        Format::Grpc => !is_txn || is_small_txn(&bytes, 1, &mut items, items_max),
-        Format::Json => {
-            // Each object can take hundreds of bytes of memory.
-            items = large_json::count_parts(&bytes) / 4;
-            items <= items_max
+    if format == Format::Grpc && !is_txn {
+        return Ok(Decodable::without_items(bytes));
+    }
+    let items_max = requests::items_max(EtcdLimits::of(call.client()));
+    let count = move || (count_items(format, &bytes, items_max), bytes);
+    let (items, bytes) = if is_oversized { large_json::on_own_thread(count).await } else { count() };
+    match items {
+        Some(items) if is_txn => Ok(Decodable::reserve(call, bytes, 2 * items).await?),
+        Some(_) => Ok(Decodable::without_items(bytes)),
+        None => Err(TOO_MANY_OPS.into()),
+    }
+}
+
+/// Returns the number of items in a transaction or in any JSON request, unless it has too many.
+fn count_items(format: Format, bytes: &[u8], items_max: usize) -> Option<usize> {
+    match format {
+        Format::Grpc => {
+            let mut items = 0;
+            is_small_txn(bytes, 1, &mut items, items_max).then_some(items)
         }
-    };
-    match is_small {
-        true if is_txn => Ok(Decodable::reserve(call, bytes, 2 * items).await?),
-        true => Ok(Decodable::without_items(bytes)),
-        false => Err(TOO_MANY_OPS.into()),
+        // Each object can take hundreds of bytes of memory.
+        Format::Json => Some(large_json::count_parts(bytes) / 4).filter(|items| *items <= items_max),
     }
 }
 

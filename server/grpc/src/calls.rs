@@ -70,7 +70,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Kv/Expire" => call.unary(write::<ExpireRequest>).await,
         "/drey.v1.Kv/DeleteRange" => call.unary(write::<DeleteRangeRequest>).await,
         "/drey.v1.Kv/Batch" => call.unary(write::<BatchRequest>).await,
-        "/drey.v1.Kv/Load" => call.unary(write::<import::UndecodedLoad>).await,
+        "/drey.v1.Kv/Load" => call.unary(import::load).await,
         "/drey.v1.Kv/Txn" => call.unary(txn).await,
         "/drey.v1.Kv/GetMany" => call.unary(get_many).await,
         "/drey.v1.Kv/OpenSession" => call.unary(open_session).await,

@@ -79,7 +79,7 @@ pub(crate) struct IncomingCall<'a> {
 struct Received {
     message: Decodable,
     guard: CallGuard,
-    /// It has so many operations that its reply has a thread of its own, too.
+    /// Whether decoding it could block the executor. It and its reply then get a thread of their own.
     is_oversized: bool,
 }
 
@@ -111,8 +111,10 @@ impl IncomingCall<'_> {
         let left_ms = timeout_ms - (wait_ms - received.left_ms);
         self.call.begin(received.reserved, left_ms, self.client_timeout_ms.is_some());
         let fields = message::count_fields(&received.bytes)?;
+        // The fields of nested messages are not counted, so only the size limits their number.
+        let is_oversized = fields > ITEMS_ON_EXECUTOR_MAX || received.bytes.len() > USUAL_BYTES_MAX;
         let message = Decodable::reserve(self.call, received.bytes, fields).await?;
-        Ok(Received { message, guard: self.guard, is_oversized: fields > ITEMS_ON_EXECUTOR_MAX })
+        Ok(Received { message, guard: self.guard, is_oversized })
     }
 
     /// Serves a call with one request message and one response message.

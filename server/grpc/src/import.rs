@@ -6,7 +6,7 @@ use drey_client::proto::{
     BatchRequest, BatchResponse, ImportRequest, ImportResponse, ReplicateRequest, ReplicateResponse, RequestId,
 };
 use drey_core::internal::replication::{ReplicationStep, Token, staged_name};
-use drey_core::internal::{Command, Parts, Reason, Reply, Write};
+use drey_core::internal::{Command, Parts, Reason, Write};
 use drey_core::limits::ENTRY_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::keyspace::{ImportStep, ImportedChange, Lease};
@@ -16,7 +16,7 @@ use drey_core::{Error, Version};
 use drey_io::runtime;
 use drey_service::internal::{imports, kv};
 use drey_service::keyspace::Keyspace;
-use drey_service::{Call, TIMEOUT_DEFAULT_MS, collections};
+use drey_service::{Call, TIMEOUT_DEFAULT_MS, collections, large_json};
 use prost::Message;
 
 use crate::calls::WriteRequest;
@@ -83,24 +83,29 @@ pub(crate) struct UndecodedLoad {
     id: Option<RequestId>,
 }
 
-impl WriteRequest for UndecodedLoad {
-    type Response = BatchResponse;
+/// `Kv.Load`.
+pub(crate) async fn load(call: &Call, request: UndecodedLoad) -> Result<BatchResponse, Error> {
+    let write = with_parts(request.parts, |parts| Write::Load { parts, is_restore: false }.checked()).await?;
+    let command = Command { bucket: BucketName::new(request.bucket)?, id: convert::write_id(request.id), write };
+    BatchRequest::response(kv::write(call, command).await?)
+}
 
-    fn into_command(self) -> Result<Command, Error> {
-        let write = Write::Load { parts: decode_parts(self.parts)?, is_restore: false }.checked()?;
-        Ok(Command { bucket: BucketName::new(self.bucket)?, id: convert::write_id(self.id), write })
-    }
-
-    fn response(reply: Reply) -> Result<BatchResponse, Error> {
-        BatchRequest::response(reply)
-    }
+/// Decodes the parts of collections, and passes them to `finish`. They can have millions of fields, so they
+/// share the executor's time with large JSON.
+async fn with_parts<T: Send + 'static>(parts: Vec<Bytes>, finish: fn(Parts) -> Result<T, Error>) -> Result<T, Error> {
+    let bytes = parts.iter().map(Bytes::len).sum();
+    large_json::process_any(bytes, move || finish(decode_parts(parts)?)).await
 }
 
 fn decode_parts(parts: Vec<Bytes>) -> Result<Parts, Error> {
     const ELEMENTS: usize = 3;
     let elements = parts.iter().flat_map(|part| contents(part)).filter(|(number, _)| *number == ELEMENTS);
-    if elements.map(|(_, element)| 1 + fields(element).count()).sum::<usize>() > LOADED_ITEMS_MAX {
-        return Err(Error::invalid(format!("the parts have more than {LOADED_ITEMS_MAX} elements and strings")));
+    let mut items = 0;
+    for (_, element) in elements {
+        items += 1 + fields(element).take(LOADED_ITEMS_MAX - items).count();
+        if items > LOADED_ITEMS_MAX {
+            return Err(Error::invalid(format!("the parts have more than {LOADED_ITEMS_MAX} elements and strings")));
+        }
     }
     let decode = |part| Message::decode(part).map_err(|error| Error::invalid(format!("invalid part: {error}")));
     let parts = parts.into_iter().map(|part| collections::part_of(decode(part)?)).collect::<Result<Vec<_>, _>>()?;
@@ -119,7 +124,7 @@ pub(crate) async fn replicate(call: &Call, request: ReplicateRequest) -> Result<
         Step::Claim => ReplicationStep::Claim { source, former, adopts_keys },
         Step::Stage => ReplicationStep::Stage { copy: staged_name(&bucket, call.groups()) },
         Step::Keys => ReplicationStep::of_ops(copy, convert::batch_ops(request.ops)?, None),
-        Step::Parts => ReplicationStep::Load { copy, parts: decode_parts(request.parts)? },
+        Step::Parts => ReplicationStep::Load { copy, parts: with_parts(request.parts, Ok).await? },
         Step::Swap => ReplicationStep::Swap { progress },
         Step::End => ReplicationStep::End,
         Step::Commands if request.word_counts.is_empty() => ReplicationStep::of_ops(None, Vec::new(), Some(progress)),

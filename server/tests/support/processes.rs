@@ -294,11 +294,16 @@ impl Cluster {
     /// Returns the CPU time that a node has used. Unlike the time on a clock, it does not grow with other load.
     pub(crate) fn cpu_time(&self, node: usize) -> Duration {
         let process = self.processes[node].as_ref().unwrap().id();
-        let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap();
-        // `utime` and `stime` are the 12th and 13th field after the program's name.
-        let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
-        let ticks: u64 = fields.skip(11).take(2).map(|field| field.parse::<u64>().unwrap()).sum();
-        Duration::from_millis(1_000 * ticks / rustix::param::clock_ticks_per_second())
+        cpu_time_of(&std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap())
+    }
+
+    /// Returns the CPU time that the thread with this name has used.
+    pub(crate) fn thread_cpu_time(&self, node: usize, name: &str) -> Duration {
+        let process = self.processes[node].as_ref().unwrap().id();
+        let threads = std::fs::read_dir(format!("/proc/{process}/task")).unwrap();
+        // Other threads may end meanwhile.
+        let mut stats = threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("stat")).ok());
+        cpu_time_of(&stats.find(|stat| stat.contains(&format!("({name})"))).unwrap())
     }
 
     /// Returns a node's log.
@@ -388,4 +393,12 @@ impl Drop for Cluster {
         }
         (0..self.processes.len()).for_each(|node| self.kill(node));
     }
+}
+
+/// Returns the CPU time in the text of a `stat` file of `/proc`.
+fn cpu_time_of(stat: &str) -> Duration {
+    // `utime` and `stime` are the 12th and 13th field after the program's name.
+    let fields = stat.rsplit_once(')').unwrap().1.split_whitespace();
+    let ticks: u64 = fields.skip(11).take(2).map(|field| field.parse::<u64>().unwrap()).sum();
+    Duration::from_millis(1_000 * ticks / rustix::param::clock_ticks_per_second())
 }

@@ -10,6 +10,7 @@ mod etcd;
 mod grpc;
 mod measured_node;
 mod neighbor;
+mod nested_fields;
 mod redis;
 mod rest;
 mod target;

@@ -248,7 +248,6 @@ fn writes() -> Vec<Input> {
             ..Default::default()
         }
     };
-    let empty_strings = |count| Element { strings: vec![Bytes::new(); count] };
     vec![
         call("Kv/Put", "the largest key and value", largest),
         call("Kv/Put", "an endless value", move |target| PutRequest { value: filled(5 << 20), ..largest(target) })
@@ -272,10 +271,10 @@ fn writes() -> Vec<Input> {
         call("Kv/OpenSession", "an endless bucket", |_| OpenSessionRequest { bucket: endless() }).refused("bucket"),
         raw("drey.v1.Kv/Load", "empty elements", ALL, |_| vec![field(2, &empty_elements(3))])
             .refused("elements and strings"),
-        call("Kv/Load", "empty strings", move |target| load(target, "new", "list", vec![empty_strings(1_900_000)]))
+        raw("drey.v1.Kv/Load", "empty strings", ALL, |_| vec![field(2, &field(3, &empty_elements(1)))])
             .refused("elements and strings"),
-        call("Kv/Load", "one member again and again", move |target| {
-            load(target, "new", "set", vec![empty_strings(1); 60_000])
+        call("Kv/Load", "one member again and again", |target| {
+            load(target, "new", "set", vec![Element { strings: vec![Bytes::new()] }; 60_000])
         }),
     ]
 }
