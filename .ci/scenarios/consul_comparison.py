@@ -24,7 +24,7 @@ from polling import poll
 CALLS = 3_000
 # The script has a network of its own.
 CONSUL = "127.0.0.1:8500"
-KEYS = ["a", "a/", "a/b", "a/b/c", "a/c", "ab", "b/a b", "b/é+%", "b/<c>/d", "b/\"'\\e\u0301"]
+KEYS = ["a", "a/", "a/b", "a/b/c", "a/c", "ab", "b/a b", "b/é+%", "b/<c>/d&", "b/\"'\\e\u0301"]
 PREFIXES = ["a", "a/", "a/b", "b/", "none", "delayed/"]
 UNKNOWN_SESSION = "00000000-0000-0000-0000-000000000001"
 VERBS = ["set", "set", "set", "cas", "lock", "unlock", "get", "get-tree", "check-index", "check-session",
@@ -94,7 +94,7 @@ class Side:
                 yield "PUT", "txn", json.dumps([self.operation(), lock])
             condition = pick(["", f"cas={self.index(key)}", f"acquire={self.session()}", f"release={self.session()}"])
             listing = pick(["recurse", "keys", "keys&separator=/", "keys&separator=b/"])
-            session = {"name": pick(["", "é"]), "Behavior": behavior, "LockDelay": pick([0, "0s"]),
+            session = {"name": pick(["", "é\u2028"]), "Behavior": behavior, "LockDelay": pick([0, "0s"]),
                        "TTL": pick(["", "1h", "600.5s"]), **pick([{}, {"Checks": []}, {"NodeChecks": ["serfHealth"]}])}
             weighted = {
                 ("PUT", f"{path}?flags={pick([0, 0, 2**64 - 1])}&{condition}", pick(["", "1", "é\0"])): 30,
@@ -132,7 +132,8 @@ class Side:
         text = re.sub(r"index \d+ != \d+", "index", text)
         names = [name for name in ("Index", "KnownLeader", "LastContact") if f"X-Consul-{name}" in headers]
         is_json = headers["Content-Type"] == "application/json"
-        return status, names, self.without_indexes(json.loads(text)) if is_json else text
+        escapes = re.findall(r"\\u[0-9a-f]{4}", text)
+        return status, names, escapes, self.without_indexes(json.loads(text)) if is_json else text
 
     def check_index(self, path, index, text):
         last_index, last_text = self.last_reads.get(path, (0, None))

@@ -9,6 +9,7 @@
 
 mod agent;
 mod blocking;
+mod escapes;
 mod go;
 mod kv;
 mod reads;

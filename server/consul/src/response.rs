@@ -14,6 +14,7 @@ use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde::{Serialize, Serializer};
 
+use crate::escapes::{self, Escaping};
 use crate::request::Request;
 use crate::session_id;
 
@@ -96,9 +97,9 @@ pub(crate) fn text(status: StatusCode, body: Bytes) -> Response<Bytes> {
 fn json(value: &impl Serialize, bytes: usize, is_pretty: bool) -> Response<Bytes> {
     let mut body = Vec::with_capacity(bytes);
     let written = if is_pretty {
-        serde_json::to_writer_pretty(&mut body, value)
+        serde_json::to_writer_pretty(Escaping(&mut body), value)
     } else {
-        serde_json::to_writer(&mut body, value)
+        serde_json::to_writer(Escaping(&mut body), value)
     };
     written.expect("the names of all fields are texts");
     body.extend(is_pretty.then_some(b'\n'));
@@ -122,7 +123,7 @@ impl Request<'_> {
     /// reservation of the read does not cover.
     pub(crate) fn json_bytes(&self, entries: &[KeyValue]) -> Result<usize, Error> {
         let escapes = |key: &Bytes| match str::from_utf8(key) {
-            Ok(_) => key.iter().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count(),
+            Ok(_) => escapes::count(key),
             Err(_) => key.len(),
         };
         let escape_bytes: usize = entries.iter().map(|found| 5 * escapes(&found.entry.key)).sum();

@@ -106,3 +106,10 @@ fn a_lock_outlasts_reverts_default_ttls_and_evictions_and_is_released_in_a_full_
     assert_eq!(site.call("PUT /v1/kv/more", "").status, 500);
     site.write(&format!("PUT /v1/kv/lock?release={session}"), "done");
 }
+
+#[test]
+fn keys_are_escaped_as_consul_escapes_them() {
+    let site = Site::start();
+    site.write("PUT /v1/kv/%3Ca%3E%26%22%E2%80%A8%E2%80%A9%E2%82%AC", "");
+    assert_eq!(site.call("GET /v1/kv/?keys", "").text(), r#"["\u003ca\u003e\u0026\"\u2028\u2029€"]"#);
+}
