@@ -226,3 +226,24 @@ fn a_revoked_token_is_refused_by_all_nodes_and_after_restarts() {
         }
     });
 }
+
+#[test]
+fn a_new_cluster_is_ready_only_when_its_first_administrator_can_log_in() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("admin");
+    std::fs::write(&file, CHOSEN).unwrap();
+    let mut cluster = Cluster::start_some(1, &["--admin-token-file", file.to_str().unwrap()]);
+    let log_in = |cluster: &Cluster| Redis::connect(cluster.address(0)).request(&format!("AUTH {CHOSEN}"));
+    let early = log_in(&cluster);
+    assert!(early.starts_with("-CLUSTERDOWN"), "{early}");
+
+    cluster.start_node(1);
+    cluster.start_node(2);
+    let probe = || crate::support::http::Client::connect_to(cluster.address(0).parse().unwrap());
+    let deadline = Instant::now() + TIMEOUT;
+    while probe().request("GET /readyz", "", "").status != 200 {
+        assert!(Instant::now() < deadline, "{}", cluster.logs());
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    assert_eq!(log_in(&cluster), "+OK");
+}

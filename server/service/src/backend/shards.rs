@@ -57,7 +57,10 @@ impl Backend for Shards {
     }
 
     fn readiness(&self) -> Readiness {
-        self.handle.readiness()
+        let mut readiness = self.handle.readiness();
+        // The node refuses its clients until it has applied the write that creates the first administrator.
+        readiness.is_catching_up |= readiness.is_ready() && self.access().awaits_administrator;
+        readiness
     }
 
     fn metrics(&self) -> &Arc<ExecutorMetrics> {

@@ -74,6 +74,7 @@ fn why_not_ready(backend: &impl Backend) -> Option<String> {
             let hindered = backend.node().map(|node| replicas(node, |replica| replica.obstacle.is_some()));
             match hindered.iter().flatten().find_map(|replica| Some((replica.report.group, replica.obstacle?))) {
                 Some((group, obstacle)) => format!("in group {group}, this node {obstacle}"),
+                None if backend.access().awaits_administrator => "the cluster has no administrator yet".to_owned(),
                 None => format!("this node {}", Obstacle::Behind),
             }
         }

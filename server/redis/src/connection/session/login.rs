@@ -208,6 +208,11 @@ pub(in crate::connection) async fn authenticate(
             },
         );
     }
+    // A new node may not have the identities yet. Its clients must retry, and not conclude that there are none.
+    let rules = call.backend().access();
+    if rules.awaits_administrator || !rules.is_certain {
+        call.authenticate()?;
+    }
     match user {
         None => Err(Refusal::new(
             "ERR AUTH <password> called without any password configured for the default user. Are you sure your \
