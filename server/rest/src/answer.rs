@@ -21,16 +21,23 @@ const BYTES: HeaderValue = HeaderValue::from_static("application/octet-stream");
 /// The remaining time to live of a key, in milliseconds.
 pub(crate) const TTL_MS: HeaderName = HeaderName::from_static("drey-ttl-ms");
 
-/// The reply of a successful call.
-pub(crate) trait Answer {
-    /// Returns about how much data must be written as JSON.
-    fn data_bytes(&self) -> usize {
-        0
-    }
+/// A reply without its type, so that all calls share the code that sends it.
+pub(crate) enum Prepared {
+    Whole(Response<Bytes>),
+    /// The head of a response that has no end, and its events.
+    Stream(Response<Bytes>, Events),
+    /// About this much data must still be written as JSON.
+    Unwritten {
+        data_bytes: usize,
+        write: Box<dyn FnOnce() -> Response<Bytes> + Send>,
+    },
+}
 
-    /// Returns the stream of events, if the reply has no end.
-    fn take_events(&mut self) -> Option<Events> {
-        None
+/// The reply of a successful call.
+pub(crate) trait Answer: Sized {
+    /// Converts the reply as far as that takes little time.
+    fn prepare(self) -> Prepared {
+        Prepared::Whole(self.into_response())
     }
 
     /// Converts the reply into a response.
@@ -102,9 +109,9 @@ impl<T: Serialize + JsonSchema> Answer for Json<T> {
 #[derive(Debug)]
 pub(crate) struct WithData<A>(pub(crate) usize, pub(crate) A);
 
-impl<A: Answer> Answer for WithData<A> {
-    fn data_bytes(&self) -> usize {
-        self.0
+impl<A: Answer + Send + 'static> Answer for WithData<A> {
+    fn prepare(self) -> Prepared {
+        Prepared::Unwritten { data_bytes: self.0, write: Box::new(|| self.into_response()) }
     }
 
     fn into_response(self) -> Response<Bytes> {

@@ -17,7 +17,7 @@ use schemars::{JsonSchema, SchemaGenerator};
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use crate::answer::Answer;
+use crate::answer::{Answer, Prepared};
 
 /// A stream of events as text.
 pub(crate) type Events = Pin<Box<dyn Stream<Item = Outgoing>>>;
@@ -69,28 +69,33 @@ const EVENT_STREAM: &str = "text/event-stream";
 
 /// A reply of events with data of type `T`. It lasts as long as the client wants.
 pub(crate) struct EventStream<T> {
-    events: Option<Events>,
+    events: Events,
     data: PhantomData<T>,
 }
 
 impl<T> EventStream<T> {
     pub(crate) fn new(events: impl Stream<Item = Outgoing> + 'static) -> EventStream<T> {
-        EventStream { events: Some(Box::pin(events)), data: PhantomData }
+        EventStream { events: Box::pin(events), data: PhantomData }
     }
 }
 
+/// Returns the response of a stream without its events.
+fn head() -> Response<Bytes> {
+    let mut response = Response::new(Bytes::new());
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
+    response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+    // Without this, nginx holds events back until they fill its buffer.
+    response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
+    response
+}
+
 impl<T: JsonSchema> Answer for EventStream<T> {
-    fn take_events(&mut self) -> Option<Events> {
-        self.events.take()
+    fn prepare(self) -> Prepared {
+        Prepared::Stream(head(), self.events)
     }
 
     fn into_response(self) -> Response<Bytes> {
-        let mut response = Response::new(Bytes::new());
-        response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
-        response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-cache"));
-        // Without this, nginx holds events back until they fill its buffer.
-        response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-        response
+        head()
     }
 
     fn describe(schemas: &mut SchemaGenerator) -> Map<String, Value> {

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use drey_core::operation::WriteId;
 use drey_service::budgets::in_transit::CallGuard;
-use drey_service::internal::{Decodable, charge_reply};
+use drey_service::internal::{Decodable, USUAL_BYTES_MAX, charge_reply};
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
@@ -14,10 +14,10 @@ use matchit::Params;
 use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
-use crate::answer::Answer;
+use crate::answer::{Answer, Prepared};
 use crate::body::{self, RequestBody};
 use crate::conditions::{self, ReadConditions};
-use crate::events::{Events, ReplyBody};
+use crate::events::ReplyBody;
 use crate::refusal::{IDEMPOTENCY_KEY, Refusal};
 use crate::{large_json, parameters};
 
@@ -63,9 +63,8 @@ impl MatchedRequest<'_> {
         let headers = parameters::of_headers(&self.head.headers)?;
         let conditions = self.conditions(parameters::names::<H>)?;
         let (body, id) = self.parse_body().await?;
-        let answer = serve(self.call, Input { path, query, headers, body, id }).await?;
-        let (response, events) = encode(self.call, answer).await?;
-        self.respond(response, events, conditions)
+        let answer = serve(self.call, Input { path, query, headers, body, id }).await?.prepare();
+        self.respond(answer, conditions).await
     }
 
     /// Returns the conditions of a read. Refuses a write with conditions that its call does not obey.
@@ -86,7 +85,7 @@ impl MatchedRequest<'_> {
         }
         let len = bytes.len();
         // An operation is an object in an object.
-        let items = large_json::count_parts(&bytes) / 2;
+        let items = scan(&bytes, large_json::count_parts).await / 2;
         let text = Decodable::reserve(self.call, bytes, items).await?;
         Ok((large_json::process_any(len, || T::parse(text)).await?, id))
     }
@@ -102,21 +101,26 @@ impl MatchedRequest<'_> {
             (Bytes::new(), None)
         };
         call.begin(reserved, left_ms, false);
-        let key = head.headers.get(IDEMPOTENCY_KEY);
-        if key.is_some_and(HeaderValue::is_empty) {
+        let Some(key) = head.headers.get(IDEMPOTENCY_KEY) else { return Ok((bytes, None)) };
+        if key.is_empty() {
             return Err(Refusal::invalid("the Idempotency-Key is empty: give each write a key of its own"));
         }
-        let id = key.map(|key| write_id(key.as_bytes(), head, &bytes));
-        Ok((bytes, id))
+        let id = write_id(key.clone(), head, &bytes).await;
+        Ok((bytes, Some(id)))
     }
 
-    fn respond(
+    async fn respond(
         self,
-        mut response: Response<Bytes>,
-        events: Option<Events>,
+        answer: Prepared,
         conditions: Option<ReadConditions>,
     ) -> Result<Response<ReplyBody>, Refusal> {
         let MatchedRequest { call, guard, .. } = self;
+        charge_reply(call, if let Prepared::Unwritten { data_bytes, .. } = answer { data_bytes } else { 0 })?;
+        let (mut response, events) = match answer {
+            Prepared::Whole(response) => (response, None),
+            Prepared::Stream(head, events) => (head, Some(events)),
+            Prepared::Unwritten { data_bytes, write } => (large_json::process_any(data_bytes, write).await, None),
+        };
         if let Some(conditions) = conditions {
             response = conditions.apply(response)?;
         }
@@ -128,10 +132,13 @@ impl MatchedRequest<'_> {
     }
 }
 
-async fn encode(call: &Call, mut answer: impl Answer) -> Result<(Response<Bytes>, Option<Events>), Refusal> {
-    let events = answer.take_events();
-    charge_reply(call, answer.data_bytes())?;
-    Ok((large_json::process(answer.data_bytes(), || answer.into_response()).await, events))
+/// Runs a function that reads a whole body once. An oversized body gets a thread of its own.
+async fn scan<T: Send + 'static>(body: &Bytes, read: impl FnOnce(&[u8]) -> T + Send + 'static) -> T {
+    if body.len() <= USUAL_BYTES_MAX {
+        return read(body);
+    }
+    let body = body.clone();
+    Box::pin(large_json::process_any(body.len(), move || read(&body))).await
 }
 
 /// The headers that change the effect of a write.
@@ -139,7 +146,7 @@ const EFFECTIVE_HEADERS: [&str; 3] = ["if-match", "if-none-match", "drey-ttl-ms"
 
 /// Returns the id of a write, from the client's idempotency key and everything that determines the
 /// effect of the request.
-fn write_id(key: &[u8], head: &Parts, body: &[u8]) -> WriteId {
+async fn write_id(key: HeaderValue, head: &Parts, body: &Bytes) -> WriteId {
     let line = format!("{} {}\n", head.method, head.uri.path_and_query().map_or("/", |path| path.as_str()));
     let mut request = line.into_bytes();
     for name in EFFECTIVE_HEADERS {
@@ -148,8 +155,7 @@ fn write_id(key: &[u8], head: &Parts, body: &[u8]) -> WriteId {
         }
     }
     request.push(b'\n');
-    request.extend_from_slice(body);
-    WriteId::from_idempotency_key(key, &request)
+    scan(body, move |body| WriteId::from_idempotency_key(key.as_bytes(), &[&request, body].concat())).await
 }
 
 fn values<'a>(headers: &'a HeaderMap, name: &str) -> impl Iterator<Item = &'a [u8]> {

@@ -22,6 +22,7 @@ pub const ITEMS_ON_EXECUTOR_MAX: usize = 20_000;
 
 thread_local! {
     static TURN: Arc<Semaphore> = Arc::new(Semaphore::new(1));
+    static THREAD: Arc<Semaphore> = Arc::new(Semaphore::new(1));
 }
 
 /// Runs `work`, which processes this much data. With large data, it first waits for its turn, in
@@ -32,11 +33,20 @@ pub async fn process<T>(data_bytes: usize, work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// Like [`process`], but oversized data gets a thread of its own. The memory for requests and replies limits
-/// the number of these threads.
+/// Like [`process`], but oversized data gets a thread of its own. An executor has one such thread at a time,
+/// because the result can be several times as large as the data that its call has reserved.
 #[doc(hidden)]
 pub async fn process_any<T: Send + 'static>(data_bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
-    if data_bytes <= USUAL_BYTES_MAX { process(data_bytes, work).await } else { on_own_thread(work).await }
+    if data_bytes <= USUAL_BYTES_MAX {
+        return process(data_bytes, work).await;
+    }
+    let permit = THREAD.with(Arc::clone).acquire_owned().await;
+    on_own_thread(move || {
+        // The thread keeps it, also if its call is cancelled.
+        let _permit = permit;
+        work()
+    })
+    .await
 }
 
 /// Runs work on an oversized request or reply. If no thread can be started, it runs here: the write may
