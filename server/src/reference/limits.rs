@@ -115,7 +115,7 @@ const CALLS: &[Row] = &[
             &OfMemory(|plan| plan.message_size().min(limits::REPLY_BYTES_MAX as u64), "min(64 MiB, memory / 8)"),
             "`--max-reply-size`",
         ),
-        "The setting can only lower the limit. Scans have no limit, because they are streamed in chunks.",
+        "The setting can only lower the limit. It excludes JSON's escapes. Scans are streamed, and have no limit.",
     ),
     (
         "keys that the range deletes of one write remove",
