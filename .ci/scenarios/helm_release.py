@@ -93,7 +93,7 @@ class Release:
 
     def clear(self) -> None:
         """Deletes all that a part of the test has left."""
-        self.kubectl("delete", "statefulsets,jobs,pods,pvc,configmaps,secrets,pdb,networkpolicies", "--all")
+        self.kubectl("delete", "cronjobs,statefulsets,jobs,pods,pvc,configmaps,secrets,pdb,networkpolicies", "--all")
         self.kubectl("delete", "services", "drey", "drey-nodes", "--ignore-not-found")
         until("all pods have gone", lambda: not self.kubelet.pods)
 
