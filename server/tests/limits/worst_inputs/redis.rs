@@ -399,7 +399,10 @@ impl Connection {
         match (kind, text.parse::<u64>()) {
             ("-", _) => return Ok(Outcome::Refused(text.to_owned())),
             ("$", Ok(len @ ..100)) => {
-                strings.push(std::io::read_to_string((&mut self.0).take(len + 2))?.trim_end().to_owned());
+                // The file of `SYNC` is binary.
+                let mut bytes = Vec::new();
+                (&mut self.0).take(len + 2).read_to_end(&mut bytes)?;
+                strings.push(String::from_utf8_lossy(&bytes).trim_end().to_owned());
             }
             ("$", Ok(len)) => drop(std::io::copy(&mut (&mut self.0).take(len + 2), &mut std::io::sink())?),
             ("*", Ok(count)) => {
