@@ -9,7 +9,6 @@
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Write};
-use drey_core::wire::Notice;
 use drey_core::wire::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::wire::frame::{self, FrameReader, HEADER_BYTES};
 use drey_core::{Input, NodeId};

@@ -6,6 +6,7 @@
 use crc::{CRC_64_REDIS, Crc};
 use libfuzzer_sys::fuzz_target;
 
+#[allow(dead_code, reason = "this target uses a part")]
 mod node;
 
 use node::{Choices, exchange};
