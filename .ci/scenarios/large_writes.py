@@ -241,6 +241,7 @@ def refusals(cluster: Cluster, _: pathlib.Path) -> None:
     five = [word for key in range(5) for word in (key, value(1))]
     fills = "for n = 1, ARGV[1] + 0 do redis.call('SET', n, ARGV[2]) end"
     streams = "for n = 1, ARGV[1] + 0 do redis.call('XADD', n, '*', 'f', ARGV[2]) end"
+    changes = "for n = 1, #ARGV do redis.call('SET', n, ARGV[n] .. '!') end"
     sets = [("MULTI",), *(("ZADD", key, 1, data[:230]) for key, data in pairs(KEYS)), ("EXEC",)]
     for name, commands, limit in [
         ("a value", [("SET", "k", value(1) + b"!")], VALUE_BYTES),
@@ -250,6 +251,7 @@ def refusals(cluster: Cluster, _: pathlib.Path) -> None:
         ("a transaction", [("MULTI",), *(("SET", key, value(1)) for key in range(5)), ("EXEC",)], WRITE_BYTES),
         ("the bytes of a script", [("EVAL", fills, 0, 5, value(1))], "64 MiB"),
         ("the keys of a script", [("EVAL", fills, 0, KEYS + 1, 1)], KEYS),
+        ("the changed arguments of a script", [("EVAL", changes, 0, *(data for _, data in pairs(KEYS)))], "--memory"),
         ("the collections of a script", [("EVAL", streams, 0, KEYS, value(1, 150))], "256 MiB"),
         ("the collections of a transaction", sets, "256 MiB"),
     ]:

@@ -186,7 +186,8 @@ const REDIS: &[Row] = &[
             |plan| (plan.budget() / 3).clamp(64 << 20, 256 << 20).max(plan.budget() / 12).min(1 << 30),
             "memory / 3, from 64 to 256 MiB; above 3 GiB of memory, min(1 GiB, memory / 12)",
         ),
-        "Each changed collection counts as about 2 KiB.",
+        "Each changed collection counts as about 2 KiB. A script and two copies of its arguments, if these exceed \
+         4 MiB, must also fit into memory / 3.",
     ),
     ("a pattern", Words("64 KiB"), ""),
     (

@@ -44,18 +44,18 @@ pub(crate) struct Context {
     pub(super) denial: Option<Box<Denial>>,
 }
 
-/// Fails if a command, a transaction or a script holds too much.
-pub(super) fn check_memory(bytes: usize) -> Result<(), Refusal> {
-    static BYTES_MAX: LazyLock<u64> = LazyLock::new(|| {
-        let budget = drey_io::memory_budget();
-        (budget / 3).clamp(64 << 20, 256 << 20).max((budget / 12).min(1 << 30))
-    });
-    if bytes as u64 <= *BYTES_MAX {
+/// Fails if a command, a transaction or a script holds too much. Together with the copies of an oversized request,
+/// it may take a third of the node's memory.
+pub(super) fn check_memory(bytes: usize, request_bytes: usize) -> Result<(), Refusal> {
+    static BUDGET: LazyLock<u64> = LazyLock::new(drey_io::memory_budget);
+    let with_request_max = (*BUDGET / 3).max(64 << 20);
+    let bytes_max = (*BUDGET / 12).clamp(256 << 20, 1 << 30).min(with_request_max.saturating_sub(request_bytes as u64));
+    if bytes as u64 <= bytes_max {
         return Ok(());
     }
     Err(Refusal::limit(format_args!(
         "the request needs too much memory: the maximum is {} MiB, with all that it reads and writes (see --memory)",
-        *BYTES_MAX >> 20
+        bytes_max >> 20
     )))
 }
 
@@ -128,7 +128,7 @@ impl Context {
         let reply = command.run(arguments, view);
         if view.writes() != writes {
             self.begins_by_taking.get_or_insert_with(|| command.takes() || is_bookkeeping(command, arguments));
-            check_memory(view.held_bytes())?;
+            check_memory(view.held_bytes(), 0)?;
             if let Some(max) = self.write_bytes_max.filter(|max| view.pending_bytes() > self.earlier_bytes + max) {
                 return Err(Refusal::limit(format_args!(
                     "the request writes more than {max} bytes: see --max-request-size and --memory"

@@ -12,6 +12,7 @@ use drey_service::Overlay;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use mlua::{BorrowedBytes, MultiValue};
 
+use super::large_request::LargeRequest;
 use super::{memory, steps};
 use crate::access;
 use crate::commands::{Action, Command, Stop, refuse_unknown, time};
@@ -55,6 +56,7 @@ pub(super) struct Execution {
     pub has_met_limit: bool,
     /// Whether a library is registering its functions.
     pub is_loading: bool,
+    pub large_request: Option<LargeRequest>,
     is_read_only: bool,
     /// None between two scripts.
     time_limit: Option<TimeLimit>,
@@ -104,7 +106,8 @@ impl Execution {
 
     /// `redis.pcall`, of a script whose own values take `used_bytes`.
     pub(super) fn call(&mut self, arguments: &MultiValue, used_bytes: usize) -> mlua::Result<Value> {
-        let reply = strings(arguments).map_err(Stop::from).and_then(|strings| self.run_command(&strings));
+        let strings = strings(arguments, self.large_request.as_mut());
+        let reply = strings.map_err(Stop::from).and_then(|strings| self.run_command(&strings));
         let reply = match check_trespass(&mut self.view).map_err(Stop::from).and(reply) {
             // One value can be in a reply thousands of times.
             Ok(reply) if reply.bytes() > memory::bytes_max() => {
@@ -115,13 +118,14 @@ impl Execution {
             Err(Stop::Blocked(blocked)) => blocked.1,
             Err(Stop::Unread | Stop::Store(_)) => Value::Error(Refusal::limit("the script cannot read its bucket")),
         };
+        let request_bytes = self.large_request.as_ref().map_or(0, |it| it.held_bytes(self.view.pending_bytes()));
         if let Value::Error(refusal) = &reply
             && refusal.is_limit()
         {
             self.stop(refusal.clone());
         } else if self.view.is_too_large() {
             self.stop(Refusal::limit("the script writes too much: the maximum is 250000 keys and 64 MiB"));
-        } else if let Err(refusal) = check_memory(used_bytes + self.view.held_bytes()) {
+        } else if let Err(refusal) = check_memory(used_bytes + self.view.held_bytes(), request_bytes) {
             self.stop(refusal);
         } else if self.published_bytes > REPLY_BYTES_MAX {
             self.stop(Refusal::limit("the script publishes too much: the maximum is 3 MiB"));
@@ -179,7 +183,7 @@ impl Execution {
 
 /// Copies the arguments of a command. They are measured first, because Lua can pass one large string
 /// thousands of times.
-fn strings(arguments: &MultiValue) -> Result<Vec<Bytes>, Refusal> {
+fn strings(arguments: &MultiValue, large_request: Option<&mut LargeRequest>) -> Result<Vec<Bytes>, Refusal> {
     let text = |argument: &mlua::Value| match argument {
         mlua::Value::String(string) => Ok(Text::Lua(string.as_bytes())),
         mlua::Value::Integer(number) => Ok(Text::Number(redis_text(*number as f64))),
@@ -192,6 +196,9 @@ fn strings(arguments: &MultiValue) -> Result<Vec<Bytes>, Refusal> {
     let bytes: usize = parts().map(<[u8]>::len).sum();
     if bytes > REQUEST_BYTES_MAX {
         return Err(Refusal::limit(format_args!("the command has {bytes} bytes; the maximum is {REQUEST_BYTES_MAX}")));
+    }
+    if let Some(request) = large_request {
+        return Ok(parts().map(|part| request.share_or_copy(part)).collect());
     }
     if bytes > SHARED_BYTES_MAX {
         return Ok(parts().map(Bytes::copy_from_slice).collect());

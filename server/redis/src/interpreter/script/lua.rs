@@ -14,6 +14,7 @@ use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaOptions, LuaString, Mul
 use super::codecs::{self, json, msgpack, structs};
 use super::compiler::compile;
 use super::execution::Execution;
+use super::large_request::LargeRequest;
 use super::memory::{self, KEPT_BYTES_MAX};
 use super::{Check, Name, Script, Start, replies, sha1_hex, steps};
 use crate::interpreter::context::Context;
@@ -45,6 +46,7 @@ pub(super) fn check(source: &[u8]) -> Result<(), Refusal> {
 pub(super) fn run(script: &Script<'_>, context: &mut Context, view: &mut Overlay) -> Result<Value, Refusal> {
     let mut interpreter = INTERPRETER.take().map_or_else(Interpreter::new, Ok).map_err(Refusal::limit)?;
     interpreter.execution.replace(Execution::begin(mem::take(view), mem::take(context), script.is_read_only));
+    interpreter.execution.borrow_mut().large_request = LargeRequest::of(script.keys, script.arguments);
     let result = interpreter.evaluate(script);
     let ended = interpreter.execution.take();
     (*view, *context) = (ended.view, ended.context);

@@ -3,13 +3,15 @@
 //! - [`compiler`] checks sources, [`lua`] is the interpreter, and [`execution`] the state of a running
 //!   script;
 //! - [`libraries`] and `libraries.lua` have the functions that a bucket stores;
-//! - [`steps`] and `library.lua` keep a script within its time, and [`memory`] within its space;
+//! - [`steps`] and `library.lua` keep a script within its time, and [`memory`] and [`large_request`]
+//!   within its space;
 //! - [`shebang`], [`numbers`], [`replies`], [`codecs`], `packages.lua` and `prelude.lua` give it
 //!   what it finds in Redis.
 
 mod codecs;
 mod compiler;
 mod execution;
+mod large_request;
 pub(crate) mod libraries;
 mod lua;
 mod memory;
