@@ -6,7 +6,6 @@
 //! refuse writes that add data; deletes still work. A node that has used most of its reserve
 //! accepts no writes. When it has space again, it catches up as after any absence.
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::error::Error;
@@ -17,6 +16,7 @@ use crate::name::Key;
 use crate::operation::typed::{Command, SpaceNeeded, Write};
 use crate::operation::{BatchOp, LimitStatus};
 use crate::small_limits;
+use crate::sorted::SortedMap;
 use crate::types::NodeId;
 
 /// How often a node with low disk space reports it to the leaders that it follows.
@@ -93,7 +93,7 @@ pub(crate) struct DiskSpaces {
     /// The last report to the leaders, and its time.
     last_report: (DiskSpaceLevel, u64),
     /// Peers with low disk space, and until when their report is valid.
-    peers: BTreeMap<NodeId, (DiskSpaceLevel, u64)>,
+    peers: SortedMap<NodeId, (DiskSpaceLevel, u64)>,
     /// The number of refused writes.
     pub refused: u64,
 }

@@ -80,6 +80,7 @@ mod scheduler;
 mod shard;
 mod shipping;
 mod small_limits;
+mod sorted;
 pub mod storage_jobs;
 pub mod store;
 pub mod system;
@@ -164,6 +165,11 @@ pub mod internal {
     /// The limits before format 17.
     pub mod small_limits {
         pub use crate::small_limits::*;
+    }
+
+    /// Ordered collections that compile to little code.
+    pub mod sorted {
+        pub use crate::sorted::*;
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::operation::{GroupStatus, LimitStatus, ShardStatus};
 use drey_core::system::{Member, Vote};
@@ -124,7 +125,7 @@ impl Shared {
     /// make calls that can block.
     pub(crate) fn status(&self, shards: Vec<ShardStatus>) -> NodeStatus {
         let mut reachable: Vec<NodeId> = shards.iter().flat_map(|shard| shard.reachable.iter().copied()).collect();
-        reachable.sort_unstable();
+        reachable.indirect_sort();
         reachable.dedup();
         let node = NodeId(self.identity.node);
         let members = self.roster.members();
@@ -163,7 +164,7 @@ impl Shared {
             .into_iter()
             .flat_map(|shard| shard.groups.into_iter().map(move |group| (shard.shard, group)))
             .collect();
-        groups.sort_unstable_by_key(|(_, status)| status.group);
+        groups.indirect_sort_by_key(|(_, status)| status.group);
         NodeStatus {
             node,
             name: self.identity.name.clone(),

@@ -15,6 +15,7 @@ use crate::machine::keys::{
 };
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
+use crate::sorted::IndirectSort;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::Version;
 
@@ -77,7 +78,7 @@ impl Machine {
         }
         let mut used = self.agreed_ranges();
         used.extend(staging.map(|number| Generation::new(self.group, number).range()));
-        used.sort_unstable();
+        used.indirect_sort();
         let (mut start, end) = keys::group_range(self.group);
         used.push((end.clone(), end));
         let mut stray = None;
@@ -127,7 +128,7 @@ impl Machine {
         let (mut start, end) = keys::group_range(self.group);
         let mut kept = vec![self.generation_number()];
         kept.extend(staging);
-        kept.sort_unstable();
+        kept.indirect_sort();
         let mut ranges = Vec::with_capacity(kept.len() + 1);
         for number in kept {
             let (kept_start, kept_end) = Generation::new(self.group, number).range();

@@ -18,6 +18,7 @@ use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::BucketInfo;
 use crate::operation::typed::{Entry, Reply};
 use crate::small_limits;
+use crate::sorted::SortedMap;
 use crate::store::{Read, StoreError};
 use crate::system::Members;
 use crate::types::{GroupId, LogIndex, NodeId, Term, Version};
@@ -37,15 +38,15 @@ pub(crate) struct Catalog {
     pub(super) generation: Generation,
     pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
     pub(super) histories: Arc<Histories>,
-    pub(super) protected: Arc<BTreeMap<BucketName, super::protection::Protection>>,
+    pub(super) protected: Arc<SortedMap<BucketName, super::protection::Protection>>,
     pub(super) policies: Arc<super::quotas::settings::Policies>,
     /// The sizes above which the reserves of full buckets begin, by data version.
-    reserves: BTreeMap<Version, u64>,
+    reserves: SortedMap<Version, u64>,
     pub(super) imports: Arc<super::imports::Imports>,
     pub(super) key_counts: KeyCounts,
     pub(super) walls_ahead_ms: i64,
     /// The sizes of the buckets with a bound, by data version.
-    pub(super) sizes: BTreeMap<Version, u64>,
+    pub(super) sizes: SortedMap<Version, u64>,
     members: Option<Arc<Members>>,
     /// Unlike the other fields, this one also shows later entries.
     pub(crate) deletions: Deletions,

@@ -1,7 +1,7 @@
 //! A group's state in memory: its position, its buckets, sessions and members, and what is left to
 //! purge. All of it is loaded from the store at the start.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -30,6 +30,7 @@ use crate::machine::sessions::{self, Sessions};
 use crate::name::BucketName;
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::shipping::{Position, wall_time_ms};
+use crate::sorted::{SortedMap, SortedSet};
 use crate::storage_jobs::AppliedClock;
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::system::{Founder, Members};
@@ -53,7 +54,7 @@ pub struct Machine {
     /// The number of histories that have ended since the start. One that has just begun leaves no other trace.
     pub(crate) ended_histories: u64,
     /// The data versions of dropped and emptied buckets whose keys are still in the store.
-    pub(super) dropped: BTreeSet<Version>,
+    pub(super) dropped: SortedSet<Version>,
     pub(super) purge: PurgePosition,
     pub(super) sessions: Sessions,
     pub(super) idempotency: IdempotencyKeys,
@@ -62,19 +63,19 @@ pub struct Machine {
     pub(super) due: NextExpiries,
     pub(super) sizes: Sizes,
     /// By data version.
-    pub(super) heaps: BTreeMap<Version, Heap>,
+    pub(super) heaps: SortedMap<Version, Heap>,
     pub(super) prepared: Vec<Prepared>,
     pub(super) deletions: Deletions,
     /// Those of the buckets without history.
     pub(super) recent_changes: RecentChanges,
     /// The recent changes of each history that was watched here, under its own versions. They end
     /// when the history ends or skips versions.
-    pub(super) watched_histories: BTreeMap<BucketName, RecentChanges>,
+    pub(super) watched_histories: SortedMap<BucketName, RecentChanges>,
     pub(super) key_counts: KeyCounts,
     /// The record with the names of former keyspaces.
     pub(super) former_names: Option<Bytes>,
-    pub(super) with_functions: BTreeSet<BucketName>,
-    pub(super) protected: Arc<BTreeMap<BucketName, super::protection::Protection>>,
+    pub(super) with_functions: SortedSet<BucketName>,
+    pub(super) protected: Arc<SortedMap<BucketName, super::protection::Protection>>,
     pub(super) policies: Arc<super::quotas::settings::Policies>,
     pub(super) imports: Arc<super::imports::Imports>,
     /// A restore applies no further command once this bucket has this version. No replica has one.
@@ -117,24 +118,24 @@ impl Machine {
             histories: Arc::default(),
             schedule: Schedule::default(),
             ended_histories: 0,
-            watched_histories: BTreeMap::new(),
+            watched_histories: SortedMap::new(),
             key_counts: KeyCounts::default(),
             former_names: None,
-            with_functions: BTreeSet::new(),
+            with_functions: SortedSet::new(),
             protected: Arc::default(),
             policies: Arc::default(),
             imports: Arc::default(),
             halt: None,
             pieces: StagedPieces::default(),
             has_rounds: false,
-            dropped: BTreeSet::new(),
+            dropped: SortedSet::new(),
             purge: PurgePosition::default(),
             sessions: Sessions::default(),
             idempotency: IdempotencyKeys::default(),
             members: None,
             due: NextExpiries::default(),
             sizes: Sizes::default(),
-            heaps: BTreeMap::new(),
+            heaps: SortedMap::new(),
             prepared: Vec::new(),
             deletions: Deletions::default(),
             recent_changes: RecentChanges::default(),

@@ -1,6 +1,6 @@
 //! One member of a Raft group: its elections, and the messages and proposals that it takes.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use raft::eraftpb::MessageType;
 use raft::{RawNode, ReadOnlyOption, StateRole};
@@ -17,6 +17,7 @@ use super::validation::{self, Receiver, Refused};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::log::{HardState, LogEntry};
 use crate::mutation::{Mutation, is_on};
+use crate::sorted::SortedMap;
 use crate::storage_jobs::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
@@ -80,7 +81,7 @@ pub(crate) struct RaftNode {
     /// Ticks since the start.
     pub(super) ticks: u64,
     /// As leader: the tick in which each member last sent something.
-    pub(super) heard: BTreeMap<NodeId, u64>,
+    pub(super) heard: SortedMap<NodeId, u64>,
     /// The commit indexes of the last ticks, the latest first.
     pub(super) recent_commits: VecDeque<LogIndex>,
     pub(super) quickest: Quickest,
@@ -135,7 +136,7 @@ impl RaftNode {
             last_handed_out: config.applied,
             last_change: config.applied,
             ticks: 0,
-            heard: BTreeMap::new(),
+            heard: SortedMap::new(),
             recent_commits: VecDeque::new(),
             quickest: Quickest::default(),
         };

@@ -7,10 +7,11 @@
 //! reach the leader, and one of them relays requests. A relay also helps when this replica still
 //! hears a leader that has lost its majority: the others may have elected a new one.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::config::Timing;
 use crate::replica::{Replica, Turn};
+use crate::sorted::SortedMap;
 use crate::types::NodeId;
 use crate::wire::envelope::Body;
 
@@ -28,7 +29,7 @@ const REFUSAL_TICKS: u64 = 3;
 pub(crate) struct Reachability {
     ticks: u64,
     /// The tick of the last message from each member.
-    heard: BTreeMap<NodeId, u64>,
+    heard: SortedMap<NodeId, u64>,
     /// The tick of the last sign of a leader with a majority.
     led: u64,
     /// That sign is so recent that the leader is taken to be in reach.

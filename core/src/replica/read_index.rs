@@ -5,10 +5,9 @@
 //! lost. So an unanswered round is repeated under a new context. An answer to the old context does
 //! not count, because it says nothing about writes that were acknowledged since.
 
-use std::collections::BTreeMap;
-
 use crate::mutation::{Mutation, is_on};
 use crate::operation::typed::ReadOp;
+use crate::sorted::SortedMap;
 use crate::types::{GroupId, LogIndex, RequestId, Term};
 
 /// A linearizable read that waits for its answer.
@@ -34,7 +33,7 @@ pub(super) struct Reads {
     new: Vec<WaitingRead>,
     round: Option<Round>,
     /// Reads that wait until the entry at their read index is applied.
-    confirmed: BTreeMap<LogIndex, Confirmed>,
+    confirmed: SortedMap<LogIndex, Confirmed>,
     next_context: u128,
 }
 
@@ -60,7 +59,7 @@ impl Reads {
         // Rounds count in the low half. 2^32 rounds a second for a century do not reach the high
         // half.
         let next_context = (u128::from(node.rotate_left(32) ^ boot) << 64) | 1;
-        Reads { stale: Vec::new(), new: Vec::new(), round: None, confirmed: BTreeMap::new(), next_context }
+        Reads { stale: Vec::new(), new: Vec::new(), round: None, confirmed: SortedMap::new(), next_context }
     }
 
     /// Returns whether no linearizable read waits.
@@ -147,8 +146,8 @@ impl Reads {
 
     /// Takes the reads that wait for entries after `last`.
     pub(super) fn take_behind(&mut self, last: LogIndex) -> Vec<WaitingRead> {
-        let behind = self.confirmed.split_off(&LogIndex(last.0 + 1));
-        behind.into_values().flat_map(|confirmed| confirmed.reads).collect()
+        let behind = self.confirmed.remove_if(|index, _| *index > last);
+        behind.into_iter().flat_map(|(_, confirmed)| confirmed.reads).collect()
     }
 
     /// Takes the reads that have had their index since `since_ms` or longer, except those that stay

@@ -6,7 +6,7 @@
 //!
 //! A write is dropped after its deadline. Its sender may have read the key to learn the outcome.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,6 +16,7 @@ use crate::name::BucketName;
 use crate::operation::typed::Command;
 use crate::operation::{BatchOp, Owner, WriteId};
 use crate::scheduler::cost::Cost;
+use crate::sorted::SortedMap;
 use crate::types::RequestId;
 
 /// The memory that a waiting write takes besides its encoded bytes.
@@ -26,7 +27,7 @@ pub(crate) struct Queue {
     turns: VecDeque<BucketName>,
     /// Whether the first bucket has sent an expensive write in its turn.
     is_turn_used: bool,
-    by_bucket: BTreeMap<BucketName, OfBucket>,
+    by_bucket: SortedMap<BucketName, OfBucket>,
     /// The memory of the writes that are not large, and of those that are. One large write must not displace all others.
     pub bytes: [usize; 2],
 }
@@ -35,7 +36,7 @@ pub(crate) struct Queue {
 struct OfBucket {
     writes: VecDeque<Queued>,
     /// For each write that has an id, the later requests with that id.
-    repeats: BTreeMap<Identity, VecDeque<RequestId>>,
+    repeats: SortedMap<Identity, VecDeque<RequestId>>,
 }
 
 /// The parts of a [`WriteId`] that all attempts of one write share.

@@ -3,12 +3,13 @@
 //! They run as they have arrived, with two exceptions: some may overtake a long job, and after a slow job, the
 //! groups that have lately taken the least time go first. The jobs of one group always keep their order.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
 
 use crate::copies::ChunkStart;
 use crate::machine::entry::{is_long, is_piece};
 use crate::mutation::ExtraMutation;
+use crate::sorted::SortedMap;
 use crate::storage_jobs::Preparation;
 use crate::storage_jobs::job::StorageJob;
 use crate::types::{GroupId, Ticket};
@@ -45,7 +46,7 @@ pub struct StorageSchedule {
     blocked: usize,
     blocked_groups: BTreeSet<GroupId>,
     /// The time that the slow jobs of each group have taken lately, and the end of the last one.
-    taken_ms: BTreeMap<GroupId, (u64, u64)>,
+    taken_ms: SortedMap<GroupId, (u64, u64)>,
 }
 
 impl StorageSchedule {

@@ -23,6 +23,7 @@ use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
 use crate::shard::Shard;
 use crate::shard::replicas::Replicas;
+use crate::sorted::{IndirectSort, SortedMap};
 use crate::storage_jobs::job::StorageJob;
 use crate::types::{GroupId, LogIndex, Tick};
 
@@ -38,9 +39,9 @@ pub(super) struct Retention {
     /// The earliest time of the next try.
     next_try_ms: u64,
     /// The store has synced everything up to these entries.
-    durable: BTreeMap<GroupId, LogIndex>,
+    durable: SortedMap<GroupId, LogIndex>,
     /// The backup has everything up to these entries.
-    pub(super) shipped: BTreeMap<GroupId, LogIndex>,
+    pub(super) shipped: SortedMap<GroupId, LogIndex>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -74,7 +75,7 @@ impl Shard {
 
 impl Retention {
     /// Notes that the store has synced everything up to these entries.
-    pub(super) fn persisted(&mut self, applied: BTreeMap<GroupId, LogIndex>) {
+    pub(super) fn persisted(&mut self, applied: SortedMap<GroupId, LogIndex>) {
         (self.step, self.durable) = (Step::Persisted, applied);
     }
 
@@ -95,7 +96,7 @@ impl Retention {
         now_ms: u64,
         limits: &LogLimits,
         log: &LogWriter,
-        replicas: &BTreeMap<GroupId, Replica>,
+        replicas: &SortedMap<GroupId, Replica>,
         out: &mut Vec<Output>,
     ) -> Option<Vec<Plan>> {
         let is_due = match self.step {
@@ -144,11 +145,11 @@ fn is_covered(plans: &[Plan]) -> bool {
 /// neither another member nor the backup needs them. The entries for these are limited to
 /// `catch_up_bytes_max`. Members come first, and then groups that need to keep the fewest bytes.
 fn without_entries_for_others(
-    durable: &BTreeMap<GroupId, LogIndex>,
-    shipped: &BTreeMap<GroupId, LogIndex>,
+    durable: &SortedMap<GroupId, LogIndex>,
+    shipped: &SortedMap<GroupId, LogIndex>,
     catch_up_bytes_max: u64,
-    replicas: &BTreeMap<GroupId, Replica>,
-) -> BTreeMap<GroupId, LogIndex> {
+    replicas: &SortedMap<GroupId, Replica>,
+) -> SortedMap<GroupId, LogIndex> {
     let for_members = |_: &GroupId, replica: &Replica| replica.held_for_others();
     let for_backup = |group: &GroupId, replica: &Replica| match (*shipped.get(group)?, replica.raft.truncated().0) {
         (LogIndex(0), truncated) => Some(truncated),
@@ -163,7 +164,7 @@ fn without_entries_for_others(
             Some((replica.raft.bytes_between(from, free), *group, from))
         };
         let mut held: Vec<_> = free.iter().filter_map(held).collect();
-        held.sort_unstable();
+        held.indirect_sort();
         for (bytes, group, from) in held {
             let Some(left) = left_bytes.checked_sub(bytes) else { break };
             left_bytes = left;
@@ -174,7 +175,7 @@ fn without_entries_for_others(
 }
 
 /// The size of the entries that only the log has on disk.
-fn needed_bytes(durable: &BTreeMap<GroupId, LogIndex>, replicas: &BTreeMap<GroupId, Replica>) -> u64 {
+fn needed_bytes(durable: &SortedMap<GroupId, LogIndex>, replicas: &SortedMap<GroupId, Replica>) -> u64 {
     let durable = |group| durable.get(group).copied().unwrap_or_default();
     replicas.iter().map(|(group, replica)| replica.raft.bytes_behind(durable(group))).sum()
 }
@@ -186,7 +187,7 @@ fn segments_for(needed_bytes: u64, limits: &LogLimits) -> usize {
 }
 
 /// Returns the range of each replica's entries.
-fn spans(durable: &BTreeMap<GroupId, LogIndex>, replicas: &BTreeMap<GroupId, Replica>) -> BTreeMap<GroupId, Span> {
+fn spans(durable: &SortedMap<GroupId, LogIndex>, replicas: &SortedMap<GroupId, Replica>) -> BTreeMap<GroupId, Span> {
     let span = |(&group, replica): (&GroupId, &Replica)| {
         let durable = durable.get(&group).copied().unwrap_or_default();
         let (truncated, last) = (replica.raft.truncated().0, replica.raft.last_index());

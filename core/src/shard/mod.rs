@@ -47,7 +47,7 @@ pub(crate) mod turn;
 mod unfinished_work;
 mod watches;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -71,6 +71,7 @@ use crate::shard::log_retention::Retention;
 use crate::shard::replicas::Replicas;
 use crate::shard::requests::{Pending, Requests, Stage};
 use crate::shard::system_leader::SystemLeader;
+use crate::sorted::SortedMap;
 use crate::system::Members;
 use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 
@@ -91,7 +92,7 @@ pub struct Shard {
 
     requests: Requests,
     requests_refused: u64,
-    queues: BTreeMap<GroupId, Queue>,
+    queues: SortedMap<GroupId, Queue>,
     execution: execution::Execution,
     /// Writes are refused: see [`crate::operation::Operation::PauseWrites`].
     writes_paused: bool,
@@ -101,7 +102,7 @@ pub struct Shard {
     /// The peers that this node has a link to.
     peers_up: BTreeSet<NodeId>,
     /// The format of the link to each of them.
-    formats: BTreeMap<NodeId, u16>,
+    formats: SortedMap<NodeId, u16>,
     members: Option<Arc<Members>>,
     /// See [`Shard::require_member_changes`].
     required_member_changes: Option<u64>,

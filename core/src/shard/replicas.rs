@@ -1,22 +1,22 @@
 //! The replicas of a shard, and which of them may have work. A turn visits only these, so that idle groups
 //! cost the others nothing. Each tick visits all.
 
-use std::collections::btree_map::ValuesMut;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::Deref;
 
 use crate::replica::{Replica, Turn};
+use crate::sorted::SortedMap;
 use crate::types::GroupId;
 
 /// Whoever can change a replica makes it active.
 pub(super) struct Replicas {
-    by_group: BTreeMap<GroupId, Replica>,
+    by_group: SortedMap<GroupId, Replica>,
     active: BTreeSet<GroupId>,
     are_all_active: bool,
 }
 
 impl Deref for Replicas {
-    type Target = BTreeMap<GroupId, Replica>;
+    type Target = SortedMap<GroupId, Replica>;
 
     fn deref(&self) -> &Self::Target {
         &self.by_group
@@ -24,7 +24,7 @@ impl Deref for Replicas {
 }
 
 impl Replicas {
-    pub(super) fn new(by_group: BTreeMap<GroupId, Replica>) -> Replicas {
+    pub(super) fn new(by_group: SortedMap<GroupId, Replica>) -> Replicas {
         Replicas { by_group, active: BTreeSet::new(), are_all_active: true }
     }
 
@@ -32,7 +32,7 @@ impl Replicas {
         self.by_group.get_mut(group).inspect(|_| _ = self.active.insert(*group))
     }
 
-    pub(super) fn values_mut(&mut self) -> ValuesMut<'_, GroupId, Replica> {
+    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut Replica> {
         self.are_all_active = true;
         self.by_group.values_mut()
     }

@@ -1,9 +1,9 @@
 //! The unanswered requests of a shard. Each gets one answer, at its deadline at the latest.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::operation::typed::{Command, ReadOp};
+use crate::sorted::SortedMap;
 use crate::types::{GroupId, NodeId, RequestId, Version};
 
 /// An unanswered request.
@@ -66,9 +66,9 @@ impl Stage {
 #[derive(Default)]
 pub(super) struct Requests {
     /// They are boxed, because the map moves its values whenever the oldest one is removed.
-    pending: BTreeMap<RequestId, Box<Pending>>,
+    pending: SortedMap<RequestId, Box<Pending>>,
     /// The requests that were sent to peers, by the number of the message.
-    forwards: BTreeMap<u64, RequestId>,
+    forwards: SortedMap<u64, RequestId>,
     /// The requests in `Stage::Leader`, and maybe some that no longer are.
     leaderless: Vec<RequestId>,
     /// The requests that a leader has refused. They wait until the next tick.

@@ -8,13 +8,13 @@
 //! fork-N/origin                          `Origin`, as `codec` describes; writing it reserves the number
 //! ```
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
 
 use super::{Destination, Manifest, ObjectError, Objects, if_readable};
 use crate::codec::{Codec, Cursor, codec};
+use crate::sorted::SortedMap;
 use crate::types::Term;
 
 const ORIGIN_NAME: &str = "origin";
@@ -127,7 +127,7 @@ fn numbers(root: &dyn Objects) -> Result<Vec<u32>, ObjectError> {
 #[derive(Clone, Debug, Default)]
 pub struct Forks {
     /// The last manifest of each fork that has objects.
-    pub manifests: BTreeMap<u32, Manifest>,
+    pub manifests: SortedMap<u32, Manifest>,
     /// The highest number that is reserved.
     pub(super) highest: u32,
 }

@@ -4,13 +4,14 @@
 //! waits to see whether the writer of that manifest still runs. No group ships before its first own manifest.
 //! From then on, it looks before each put whether another writer has taken a number, and the put is conditional.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use super::{
     Destination, ForkCause, Forks, InFork, Leader, Manifest, ObjectError, Objects, Origin, Position, Progress,
     Published, Tail, if_readable,
 };
 use crate::mutation::ExtraMutation;
+use crate::sorted::SortedSet;
 use crate::types::{GroupId, Term};
 
 /// How much later than its interval the manifest of a running writer can be.
@@ -65,7 +66,7 @@ pub struct Publisher {
     attempts: VecDeque<u64>,
     /// The terms of which a late manifest has arrived. A leader confirms its term before each put, so a second
     /// one is from another cluster.
-    late_terms: BTreeSet<Term>,
+    late_terms: SortedSet<Term>,
     forks: Forks,
     forks_due_ms: u64,
     /// The monotonic time when the number of forks last changed.

@@ -3,10 +3,11 @@
 //! One write can change more than all of it. A watcher that is between two reads would then miss that
 //! write. So the last large write of a watched group stays for a few seconds, in addition.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::machine::Machine;
 use crate::operation::typed::ReadOp;
+use crate::sorted::SortedMap;
 use crate::types::GroupId;
 
 const BYTES_DEFAULT: usize = 16 << 20;
@@ -78,7 +79,7 @@ impl ChangesBudget {
 
     /// Forgets the oldest changes of the groups that have most of them, if there are too many. The last large write
     /// does not count for its group, or it would be the first to go.
-    pub(super) fn shrink(&self, machines: &mut BTreeMap<GroupId, Machine>) {
+    pub(super) fn shrink(&self, machines: &mut SortedMap<GroupId, Machine>) {
         let all = machines.values_mut().flat_map(Machine::all_recent_changes);
         let bytes: usize = all.map(|recent| recent.bytes()).sum();
         let mut excess = bytes.saturating_sub(self.bytes_max + self.extra_bytes());

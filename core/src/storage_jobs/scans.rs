@@ -1,7 +1,7 @@
 //! The scans that have more than one page. Each keeps the view of its first page. Their number is
 //! limited, and idle ones are closed. The scan of a bucket with history only keeps its position.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -10,6 +10,7 @@ use crate::error::Error;
 use crate::limits::{HISTORY_SCANS_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
 use crate::machine::{ElementScan, Export, Failure, PastScan, Scan, ScanEnd};
 use crate::operation::typed::{Page, Reply};
+use crate::sorted::SortedMap;
 use crate::storage_jobs::StateView;
 use crate::types::{GroupId, ViewId};
 
@@ -72,9 +73,9 @@ struct OpenScan {
 
 /// All scans in progress of a shard.
 pub(super) struct Scans {
-    open: BTreeMap<ViewId, OpenScan>,
+    open: SortedMap<ViewId, OpenScan>,
     /// The scans without a view. They end only to make room.
-    of_histories: BTreeMap<ViewId, OpenScan>,
+    of_histories: SortedMap<ViewId, OpenScan>,
     /// The views that were closed before their last page, oldest first, each with the last key that
     /// was returned.
     closed: VecDeque<(ViewId, Bytes)>,
@@ -90,8 +91,8 @@ impl Scans {
     pub(super) fn new(epoch: u32) -> Scans {
         let last_id = u64::from(epoch) << 32 & !ViewId::OF_HISTORY;
         Scans {
-            open: BTreeMap::new(),
-            of_histories: BTreeMap::new(),
+            open: SortedMap::new(),
+            of_histories: SortedMap::new(),
             closed: VecDeque::new(),
             unused_views: Vec::new(),
             last_id,
@@ -159,7 +160,7 @@ impl Scans {
         self.unused_views.extend(ended.and_then(|open| open.cursor.into_view()));
     }
 
-    fn table(&mut self, id: ViewId) -> &mut BTreeMap<ViewId, OpenScan> {
+    fn table(&mut self, id: ViewId) -> &mut SortedMap<ViewId, OpenScan> {
         if id.is_of_history() { &mut self.of_histories } else { &mut self.open }
     }
 
@@ -188,7 +189,7 @@ impl Scans {
     }
 
     fn close(&mut self, which: impl Fn(ViewId, &OpenScan) -> bool) {
-        for (id, open) in self.open.extract_if(.., |id, open| which(*id, open)) {
+        for (id, open) in self.open.remove_if(|id, open| which(*id, open)) {
             if self.closed.len() >= CLOSED_MAX {
                 self.closed.pop_front();
             }

@@ -11,7 +11,7 @@
 //! configuration length u32 | configuration, as the sender gave it with each chunk | meta, as its record has it
 //! ```
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
@@ -33,6 +33,7 @@ use crate::machine::{
 };
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
+use crate::sorted::SortedSet;
 use crate::storage_jobs::chunk::Chunk;
 use crate::storage_jobs::{Origin, SnapshotMeta, Staged};
 use crate::store::{Read, StoreError, WriteSet};
@@ -54,9 +55,9 @@ pub(super) struct Staging {
     last_key: Bytes,
     buckets: BTreeMap<BucketName, Bucket>,
     /// The data versions of the buckets, and the ids of the histories, that were received so far.
-    data_versions: BTreeSet<Version>,
+    data_versions: SortedSet<Version>,
     /// The sessions received so far.
-    sessions: BTreeSet<u64>,
+    sessions: SortedSet<u64>,
 }
 
 /// The reason why a chunk is refused. The chunks before it are not affected.
@@ -85,8 +86,8 @@ impl Staging {
             complete: false,
             last_key: Bytes::new(),
             buckets: BTreeMap::new(),
-            data_versions: BTreeSet::new(),
-            sessions: BTreeSet::new(),
+            data_versions: SortedSet::new(),
+            sessions: SortedSet::new(),
         };
         if default_exists {
             staging.data_versions.insert(Bucket::default().created_version);
@@ -169,8 +170,8 @@ impl Staging {
             complete,
             last_key,
             buckets: BTreeMap::new(),
-            data_versions: BTreeSet::new(),
-            sessions: BTreeSet::new(),
+            data_versions: SortedSet::new(),
+            sessions: SortedSet::new(),
         };
         Ok((staging, Staged { origin: Origin { from, transfer, meta: snapshot }, next_chunk, complete }))
     }
@@ -327,7 +328,7 @@ impl Staging {
 struct Records {
     last_key: Bytes,
     sessions: Vec<u64>,
-    data_versions: BTreeSet<Version>,
+    data_versions: SortedSet<Version>,
     buckets: Vec<(BucketName, Bucket)>,
     writes: WriteSet,
 }

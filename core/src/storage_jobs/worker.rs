@@ -18,6 +18,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
+use crate::sorted::SortedMap;
 use crate::storage_jobs::changes_budget::ChangesBudget;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
 use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
@@ -37,7 +38,7 @@ const COUNTED_BYTES_PER_JOB: usize = 256 << 10;
 /// The storage side of a shard.
 pub struct StorageWorker<S: Store> {
     pub(super) store: S,
-    pub(super) machines: BTreeMap<GroupId, Machine>,
+    pub(super) machines: SortedMap<GroupId, Machine>,
     pub(super) watches: Watches,
     pub(super) changes_budget: ChangesBudget,
     /// The group of the long job in progress. `machines` lacks it.
@@ -47,12 +48,12 @@ pub struct StorageWorker<S: Store> {
     pub(super) reader: Reader,
     pub(super) epoch: u32,
     /// The snapshots that are being sent.
-    pub(super) snapshots: BTreeMap<Ticket, Arc<Mutex<SnapshotReader<S::View>>>>,
+    pub(super) snapshots: SortedMap<Ticket, Arc<Mutex<SnapshotReader<S::View>>>>,
     /// The snapshots that are being received.
-    pub(super) staging: BTreeMap<GroupId, Staging>,
-    pub(super) divergent_searches: BTreeMap<GroupId, DivergentDataSearch>,
+    pub(super) staging: SortedMap<GroupId, Staging>,
+    pub(super) divergent_searches: SortedMap<GroupId, DivergentDataSearch>,
     /// The bounds of buckets that were reported last.
-    pub(super) bounds: BTreeMap<GroupId, Arc<BucketBounds>>,
+    pub(super) bounds: SortedMap<GroupId, Arc<BucketBounds>>,
     /// The applied indexes at the beginning of the persist in progress.
     pub(super) persisting: Option<Vec<(GroupId, LogIndex)>>,
     /// A job has failed or panicked, so a machine may be ahead of the store. A later batch would
@@ -73,10 +74,10 @@ impl<S: Store> StorageWorker<S> {
             memory: MemoryBounds::default(),
             reader: Reader::new(epoch),
             epoch,
-            snapshots: BTreeMap::new(),
-            staging: BTreeMap::new(),
-            divergent_searches: BTreeMap::new(),
-            bounds: BTreeMap::new(),
+            snapshots: SortedMap::new(),
+            staging: SortedMap::new(),
+            divergent_searches: SortedMap::new(),
+            bounds: SortedMap::new(),
             persisting: None,
             is_broken: false,
         }
@@ -478,7 +479,10 @@ impl<S: Store> StorageWorker<S> {
 
 /// Returns the buckets of a group that have a bound, if one of them has changed since they were
 /// last reported.
-fn changed_bounds(machine: &Machine, reported: &mut BTreeMap<GroupId, Arc<BucketBounds>>) -> Option<Arc<BucketBounds>> {
+fn changed_bounds(
+    machine: &Machine,
+    reported: &mut SortedMap<GroupId, Arc<BucketBounds>>,
+) -> Option<Arc<BucketBounds>> {
     let bounds = machine.bucket_bounds();
     let before = reported.entry(machine.group()).or_default();
     (**before != bounds).then(|| {

@@ -1,8 +1,9 @@
 //! Decides when the cluster's format can be raised (see [`crate::wire::format`]).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::mutation::{Mutation, is_on};
+use crate::sorted::SortedMap;
 use crate::system::Members;
 use crate::types::NodeId;
 use crate::wire::format::FORMAT_RAISED_FIRST;
@@ -17,7 +18,7 @@ use crate::wire::format::FORMAT_RAISED_FIRST;
 pub(crate) fn next(
     members: &Members,
     own: (NodeId, u16),
-    linked: &BTreeMap<NodeId, u16>,
+    linked: &SortedMap<NodeId, u16>,
     absent: &BTreeSet<NodeId>,
 ) -> Option<u16> {
     let format = |id: NodeId| if id == own.0 { Some(own.1) } else { linked.get(&id).copied() };

@@ -5,13 +5,14 @@
 //! count u16 | count x hash u64 of certificates | count u16 | count x hash u64 of tokens, oldest first
 //! ```
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use bytes::BufMut;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
+use crate::sorted::SortedSet;
 use crate::system::{Identities, Identity};
 
 /// The maximum number of names that certificates have or had. None of them is ever forgotten.
@@ -22,7 +23,7 @@ const TOKENS_MAX: usize = 4_096;
 /// The hashes of the names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RevokedNames {
-    certificates: BTreeSet<u64>,
+    certificates: SortedSet<u64>,
     tokens: VecDeque<u64>,
 }
 

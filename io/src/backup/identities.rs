@@ -7,6 +7,7 @@ use std::sync::Arc;
 use drey_core::Error;
 use drey_core::archive::is_unfinished;
 use drey_core::internal::access::{AccessChange, Record, User};
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
 use drey_core::system::{Identities, Members, SystemWrite};
@@ -83,7 +84,7 @@ impl Plan {
             .filter(|it| is_wanted && it.expires_ms.is_none_or(|at_ms| at_ms > now_ms))
             .cloned()
             .collect();
-        identities.sort_by_key(|identity| !identity.is_permanent_administrator());
+        identities.indirect_sort_by_key(|identity| !identity.is_permanent_administrator());
         Ok(Plan { archived, identities, adds })
     }
 

@@ -3,12 +3,12 @@
 //! An upload is written to buckets with temporary names as it arrives. They get their final names only after the whole
 //! archive has been verified. A file and the start of an upload are also checked first, so most mistakes fail at once.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
 use drey_core::archive::{ArchivedBucket, Part, Reader, Record, is_unfinished, last_possible_version};
+use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::internal::{Loader, random_unfinished_names};
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
@@ -136,7 +136,7 @@ pub(super) fn restore(
             node,
             replace: options.replace,
             checked: names,
-            unfinished: BTreeMap::new(),
+            unfinished: SortedMap::new(),
             protected: Vec::new(),
             finished: Vec::new(),
             uncertain: None,
@@ -149,13 +149,13 @@ pub(super) fn restore(
 }
 
 /// The new names of the buckets to restore, by their names in the archive. Without any, all are restored.
-struct Selection(BTreeMap<BucketName, BucketName>);
+struct Selection(SortedMap<BucketName, BucketName>);
 
-type Names = BTreeSet<BucketName>;
+type Names = SortedSet<BucketName>;
 
 impl Selection {
     fn of(chosen: &[(String, String)]) -> Result<Selection, Error> {
-        let mut names = BTreeMap::new();
+        let mut names = SortedMap::new();
         for (from, to) in chosen {
             // Elsewhere, an empty name means the default bucket. Here it is most likely a mistake.
             if from.is_empty() || to.is_empty() {
@@ -259,7 +259,7 @@ struct Restoration<'a> {
     /// The final names that were free, or could be replaced, before the first write.
     checked: Names,
     /// The buckets that have temporary names, by their final names.
-    unfinished: BTreeMap<BucketName, BucketInfo>,
+    unfinished: SortedMap<BucketName, BucketInfo>,
     /// The buckets to protect. A copy under another name is not among them.
     protected: Vec<BucketName>,
     /// The buckets that have their final names.

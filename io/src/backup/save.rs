@@ -1,11 +1,11 @@
 //! Writes buckets to an archive.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::archive::{ArchivedBucket, Source, Writer, is_unfinished};
+use drey_core::internal::sorted::SortedSet;
 use drey_core::limits::VIEW_IDLE_MS_MAX;
 use drey_core::operation::BucketInfo;
 use drey_core::operation::ReadMode;
@@ -51,7 +51,7 @@ impl NodeHandle {
     /// can end with.
     pub async fn backup<N: IntoBytes>(&self, buckets: impl IntoIterator<Item = N>) -> Result<Backup, Error> {
         let mut infos: Vec<BucketInfo> = Vec::new();
-        let mut named = BTreeSet::new();
+        let mut named = SortedSet::new();
         for name in buckets.into_iter().map(IntoBytes::into_bytes) {
             if named.insert(name.clone()) {
                 infos.push(self.describe_bucket(name).await?);

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use drey_core::Error;
+use drey_core::internal::sorted::IndirectSort;
 use futures_lite::future::block_on;
 use tempfile::NamedTempFile;
 use time::OffsetDateTime;
@@ -99,7 +100,7 @@ impl NodeHandle {
                     snapshot => snapshots.push(snapshot?),
                 }
             }
-            snapshots.sort_unstable();
+            snapshots.indirect_sort();
             Ok(snapshots)
         };
         list().map_err(|error| Error::NotReady(format!("cannot list the snapshots: {error}")))

@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use drey_core::archive::is_unfinished;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
 use drey_core::limits::BUCKET_NAME_BYTES_MAX;
 use drey_core::name::BucketName;
@@ -157,7 +158,7 @@ pub async fn list<A: Ask>(node: &A, prefix: &str) -> Result<Vec<BucketInfo>, Err
             return Err(Error::invalid(format!("more than {BUCKETS_LISTED_MAX} buckets match: use longer prefixes")));
         }
     }
-    buckets.sort_by(|one, other| one.name.cmp(&other.name));
+    buckets.indirect_sort_by(|one, other| one.name.cmp(&other.name));
     Ok(buckets)
 }
 

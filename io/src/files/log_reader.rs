@@ -5,6 +5,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use drey_core::NodeId;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::log::{LogScan, RecoveredLog, SegmentId};
 
 use super::identity::Identity;
@@ -20,7 +21,7 @@ pub(crate) fn segments(directory: &Path) -> Result<Vec<(SegmentId, PathBuf)>, St
         let segment = path.file_name().and_then(|name| SegmentId::parse(name.to_str()?));
         segments.extend(segment.map(|segment| (segment, path)));
     }
-    segments.sort_unstable();
+    segments.indirect_sort();
     Ok(segments)
 }
 

@@ -6,6 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::internal::{ReadOp, Reply};
 use drey_core::operation::BucketInfo;
 use drey_core::{Error, GroupId};
@@ -51,7 +52,7 @@ impl BucketSizes {
             // A group that cannot answer is left out.
             if let Ok(Reply::Buckets(found)) = read(group, op, TIMEOUT_MS).await {
                 buckets.extend(found);
-                buckets.sort_unstable_by(|one, other| {
+                buckets.indirect_sort_by(|one, other| {
                     (other.bytes_estimate, &one.name).cmp(&(one.bytes_estimate, &other.name))
                 });
                 buckets.truncate(BUCKETS_MAX);

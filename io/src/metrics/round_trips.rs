@@ -5,11 +5,11 @@
 //! of groups. It has a mark, because a slow link still has the responses to earlier ones on their way.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drey_core::NodeId;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::internal::{Body, Envelope, mark_heartbeat, take_heartbeat_mark};
 use drey_core::raft::MessageKind;
 
@@ -22,7 +22,7 @@ const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
 /// The heartbeats of one executor that are being timed.
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {
-    peers: RefCell<BTreeMap<NodeId, PeerTimer>>,
+    peers: RefCell<SortedMap<NodeId, PeerTimer>>,
     last_mark: Cell<u32>,
 }
 

@@ -10,7 +10,6 @@
 //! is *deferred*: it is served as an unidentified one, until it has shown an identity that has room.
 
 use std::{
-    collections::BTreeMap,
     fmt, io,
     mem::MaybeUninit,
     net::{Shutdown, SocketAddr, TcpStream},
@@ -22,6 +21,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use drey_core::internal::sorted::SortedMap;
 use drey_core::operation::LimitStatus;
 use socket2::SockRef;
 
@@ -123,7 +123,7 @@ pub struct Admissions {
     /// Open connections of each executor.
     by_executor: Vec<AtomicUsize>,
     /// The unidentified connections, the oldest first.
-    silent: Mutex<BTreeMap<u64, Silent>>,
+    silent: Mutex<SortedMap<u64, Silent>>,
     /// The number of the next connection, in the order of arrival.
     next: AtomicU64,
 }
@@ -142,7 +142,7 @@ impl Admissions {
         })
     }
 
-    fn silent(&self) -> MutexGuard<'_, BTreeMap<u64, Silent>> {
+    fn silent(&self) -> MutexGuard<'_, SortedMap<u64, Silent>> {
         self.silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

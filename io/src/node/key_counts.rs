@@ -3,10 +3,10 @@
 //! A put does not read whether its key is new, so only a scan can count. A node scans when somebody asks,
 //! and then reuses the result for fifty times as long as the scan took.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use drey_core::internal::sorted::SortedMap;
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::{Error, Version};
@@ -52,7 +52,7 @@ pub(crate) struct KeyCounts(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// With the time until which each is reused.
-    counts: BTreeMap<Named, (KeyCount, Instant)>,
+    counts: SortedMap<Named, (KeyCount, Instant)>,
     scanning: Vec<Named>,
 }
 

@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use drey_core::internal::ReplicaReport;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::placement::SYSTEM_GROUP;
 
 /// What a node can serve.
@@ -133,7 +134,7 @@ impl ShardReadiness {
             let replicas = shard.replicas.lock().unwrap_or_else(PoisonError::into_inner);
             wanted.extend(replicas.iter().filter(|replica| is_wanted(replica)).cloned());
         }
-        wanted.sort_unstable_by_key(|replica| replica.report.group);
+        wanted.indirect_sort_by_key(|replica| replica.report.group);
         wanted
     }
 }

@@ -1,7 +1,7 @@
 //! Starts the shards of a node: each has a storage thread, and the main loop on its executor.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use drey_core::config::{LogLimits, TransferLimits};
+use drey_core::internal::sorted::SortedMap;
 use drey_core::limits::{UNAPPLIED_BYTES_MAX, VOTERS_MAX};
 use drey_core::log::{LogConfig, RecoveredLog, SegmentId};
 use drey_core::recovery::lost_store::Positions;
@@ -203,7 +204,7 @@ pub(super) fn run(
             let mut effects = ShardEffects {
                 questions: Default::default(),
                 handle: Rc::clone(&handle),
-                links: BTreeMap::new(),
+                links: SortedMap::new(),
                 storage: ready.storage,
                 log_directory: ready.log_directory,
                 log_config: ready.log_config,

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
+use drey_core::internal::sorted::SortedMap;
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::handshake::{HandshakeError, Hello, Refusal, RefusalDuration};
 use drey_core::wire::known_peers::{KnownPeers, Origin};
@@ -54,7 +55,7 @@ pub(crate) struct Shared {
     /// A random number of this start: see [`Hello::process`].
     pub process: u64,
     /// The processes that this node's shards are linked to. Each runs at the address of its member.
-    pub linked_processes: Mutex<BTreeMap<(NodeId, ShardId), u64>>,
+    pub linked_processes: Mutex<SortedMap<(NodeId, ShardId), u64>>,
     /// Whether a request of a client was accepted since this start.
     pub has_served: AtomicBool,
     /// Whether the last measurement found less free disk space than the reserve.

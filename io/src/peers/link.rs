@@ -6,12 +6,12 @@
 //! wait for a slow one. Core decides when ([`Outbox`]), and when to connect again ([`Redial`]).
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use drey_core::internal::sorted::SortedMap;
 use drey_core::internal::{Envelope, Input};
 use drey_core::system::Member;
 use drey_core::wire::Notice;
@@ -137,7 +137,7 @@ async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
     let mut redial = Redial::default();
     let mut rotation = AddressRotation::default();
     // The last error that was logged for each address.
-    let mut errors = BTreeMap::new();
+    let mut errors = SortedMap::new();
     let began = Instant::now();
     loop {
         let others = handle.node.shared.peer_addresses.of(id).await;

@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use bytes::Bytes;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::log::RecoveredLog;
 use drey_core::machine::Machine;
 use drey_core::name::BucketName;
@@ -94,7 +95,7 @@ impl NodeFiles {
             report.lost.push(format!("all data of these groups, which no store here has: {}", groups.join(", ")));
         }
         histories.end();
-        report.buckets.sort_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
+        report.buckets.indirect_sort_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
         Ok(report)
     }
 

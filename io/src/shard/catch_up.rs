@@ -8,8 +8,7 @@
 //! A replica that falls behind later still counts as caught up, as long as it advances. Otherwise
 //! clients would leave a node that is slow under load, and overload the next one.
 
-use std::collections::BTreeMap;
-
+use drey_core::internal::sorted::SortedMap;
 use drey_core::internal::{Lag, ReplicaReport};
 use drey_core::{GroupId, LogIndex};
 
@@ -26,7 +25,7 @@ const EXEMPT_AFTER_MS: u64 = 3_000;
 /// The progress of one shard's replicas.
 #[derive(Debug, Default)]
 pub(crate) struct CatchUp {
-    groups: BTreeMap<GroupId, Tracked>,
+    groups: SortedMap<GroupId, Tracked>,
 }
 
 #[derive(Debug, Default)]

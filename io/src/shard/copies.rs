@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use drey_core::Shard;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::internal::{CopyStatus, SpoolJob};
 
 use super::handle::ShardHandle;
@@ -82,7 +83,7 @@ impl NodeHandle {
         let shards = self.shared.metrics.iter().map(|shard| &shard.copies.copies);
         let mut copies: Vec<_> =
             shards.flat_map(|copies| copies.lock().unwrap_or_else(PoisonError::into_inner).clone()).collect();
-        copies.sort_unstable_by_key(|copy| (copy.group, copy.to));
+        copies.indirect_sort_by_key(|copy| (copy.group, copy.to));
         copies
     }
 }

@@ -2,7 +2,7 @@
 //! messages to peers.
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_core::executor::Round;
 use drey_core::internal::ChunkStart;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::internal::{Body, Command, CopyWarning, Effects, Envelope, Input, Operation, Output, SpoolJob};
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
 use drey_core::system::Members;
@@ -38,7 +39,7 @@ const SUBMIT_TIMEOUT_MS: u64 = 2_000;
 /// Performs one shard's outputs.
 pub(crate) struct ShardEffects {
     pub handle: Rc<ShardHandle>,
-    pub links: BTreeMap<NodeId, Rc<PeerLink>>,
+    pub links: SortedMap<NodeId, Rc<PeerLink>>,
     pub storage: StorageJobs,
     /// `None` if the node keeps its log in memory. Core has all that a running node needs of the
     /// log, so nothing is written then.

@@ -11,6 +11,7 @@ use drey_core::GroupId;
 use drey_core::internal::shipping::{
     Forks, GroupFolder, InFork, Inventory, Manifest, ObjectError, Objects, Span, fork_of_folder,
 };
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::printable::printable;
 
 use crate::downloads::Downloads;
@@ -72,7 +73,7 @@ impl Source {
         }
         let mut clusters = place.open()?.children("")?;
         clusters.retain(|name| is_cluster_id(name));
-        clusters.sort_by_key(|name| Some(name.as_str()) != choice.cluster);
+        clusters.indirect_sort_by_key(|name| Some(name.as_str()) != choice.cluster);
         let mut found = Vec::new();
         for cluster in clusters.iter().take(CLUSTERS_MAX) {
             found.extend(Source::open(&place.join(cluster), keys)?);
@@ -89,7 +90,7 @@ impl Source {
             return found.pop().map(|source| source.choose_fork(choice)).transpose();
         }
         let written_ms = |source: &Source| source.forks.manifests.values().map(|it| it.written_ms).max().unwrap_or(0);
-        found.sort_by_key(written_ms);
+        found.indirect_sort_by_key(written_ms);
         let line = |source: &Source| format!("{} (last written {})", source.place, format_time(written_ms(source)));
         let lines: Vec<_> = found.iter().map(line).collect();
         Err(ObjectError::Failed(format!("several clusters back up there, so name one: {}", lines.join(", "))))
@@ -122,7 +123,7 @@ impl Source {
 
     fn choose_fork(mut self, choice: Choice<'_>) -> Result<Source, ObjectError> {
         let all = &self.forks.manifests;
-        let listed: Vec<String> = all.iter().rev().take(LISTED_MAX).rev().map(describe_fork).collect();
+        let listed: Vec<String> = all.iter().skip(all.len().saturating_sub(LISTED_MAX)).map(describe_fork).collect();
         let listed = listed.join("; ");
         let own = choice.own_fork.filter(|own| choice.cluster == Some(&self.cluster) && all.contains_key(own));
         // A new fork has nothing to restore until all groups have shipped a base.

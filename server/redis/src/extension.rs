@@ -6,6 +6,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_io::internal::{extend_with, state_of};
 use drey_io::{Extension, NodeHandle};
@@ -116,7 +117,7 @@ pub(crate) async fn ask(call: &Call, question: Question) -> Result<Answer, Error
         all.calls.extend(answer.calls);
         all.positions.extend(answer.positions);
     }
-    all.names.sort_unstable();
+    all.names.indirect_sort();
     all.names.dedup();
     Ok(all)
 }

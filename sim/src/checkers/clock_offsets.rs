@@ -4,8 +4,7 @@
 //! clocks. That offset includes the delay of the leader's last survey, so it falls when a quick survey
 //! follows a slow one.
 
-use std::collections::BTreeMap;
-
+use drey_core::internal::sorted::SortedMap;
 use drey_core::{GroupId, LogIndex};
 
 #[derive(Clone, Copy)]
@@ -17,7 +16,7 @@ struct Offset {
 
 /// The offsets in the entries that each group has applied.
 #[derive(Default)]
-pub(crate) struct ClockOffsets(BTreeMap<GroupId, Offset>);
+pub(crate) struct ClockOffsets(SortedMap<GroupId, Offset>);
 
 impl ClockOffsets {
     /// A replica has applied the entries up to an index. One that lags tells nothing new.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drey_core::collection::{Element, Kind};
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::Key;
 
 pub(crate) const MODEL: &str = "a collection has the elements of its model";
@@ -117,8 +118,8 @@ impl Model {
         }
         let Some((entries, records)) = elements.split_at_checked(self.items.len()) else { return false };
         let (mut records, mut expected) = (records.to_vec(), self.stream.records());
-        records.sort();
-        expected.sort();
+        records.indirect_sort();
+        expected.indirect_sort();
         self.kind == Some(kind)
             && records == expected
             && entries.iter().zip(&self.items).all(|(found, item)| *found == element(kind, *item))

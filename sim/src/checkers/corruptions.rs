@@ -1,16 +1,15 @@
 //! The replicas whose stores the simulator has corrupted. Only these may be found to differ.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::{GroupId, NodeId};
 
 /// The corrupted replicas of a run.
 #[derive(Debug, Default)]
 pub struct Corruptions {
-    present: BTreeSet<(GroupId, NodeId)>,
+    present: SortedSet<(GroupId, NodeId)>,
     /// Healed replicas, each with an index at which it was right again. A leader waits for late
     /// hashes, so it may report a scrub at an earlier index long after that.
-    healed: BTreeMap<(GroupId, NodeId), u64>,
+    healed: SortedMap<(GroupId, NodeId), u64>,
 }
 
 impl Corruptions {
@@ -21,7 +20,7 @@ impl Corruptions {
 
     /// All replicas of a group are equal at this index.
     pub fn heal(&mut self, group: GroupId, index: u64) {
-        let healed = self.present.extract_if(.., |(of, _)| *of == group);
+        let healed = self.present.remove_if(|(of, _)| *of == group).into_iter();
         self.healed.extend(healed.map(|replica| (replica, index)));
     }
 

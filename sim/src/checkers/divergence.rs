@@ -1,8 +1,7 @@
 //! Tracks which replicas may have another history than the rest of their group. That is possible
 //! only after a disk was rolled back.
 
-use std::collections::BTreeSet;
-
+use drey_core::internal::sorted::SortedSet;
 use drey_core::{GroupId, NodeId};
 
 /// The replicas that may differ from the others.
@@ -13,10 +12,10 @@ pub struct Divergence {
     /// Whether a peer sent false messages.
     pub has_false_messages: bool,
     /// Replicas that may have entries that the others have lost, until their state is replaced.
-    diverged: BTreeSet<(GroupId, NodeId)>,
-    replaced: BTreeSet<(GroupId, NodeId)>,
+    diverged: SortedSet<(GroupId, NodeId)>,
+    replaced: SortedSet<(GroupId, NodeId)>,
     /// Replicas whose leader has told them that they lost entries.
-    notified: BTreeSet<(GroupId, NodeId)>,
+    notified: SortedSet<(GroupId, NodeId)>,
 }
 
 impl Divergence {

@@ -1,7 +1,6 @@
 //! There is one leader in each term of each group (Raft's election safety).
 
-use std::collections::BTreeMap;
-
+use drey_core::internal::sorted::SortedMap;
 use drey_core::{GroupId, NodeId};
 
 use super::Violation;
@@ -10,7 +9,7 @@ use super::Violation;
 #[derive(Default)]
 pub struct Leaders {
     /// The leaders by the cluster's epoch, the group and the term.
-    of: BTreeMap<(u64, GroupId, u64), NodeId>,
+    of: SortedMap<(u64, GroupId, u64), NodeId>,
     epoch: u64,
 }
 

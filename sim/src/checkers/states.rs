@@ -1,8 +1,7 @@
 //! Equal states at equal indexes (Raft's state machine safety): all replicas of a group that have
 //! applied the same entries have the same data, byte for byte.
 
-use std::collections::BTreeMap;
-
+use drey_core::internal::sorted::SortedMap;
 use drey_core::{GroupId, NodeId};
 
 use super::Violation;
@@ -10,7 +9,7 @@ use super::Violation;
 /// The first known state of each group at each applied index.
 #[derive(Default)]
 pub struct States {
-    of: BTreeMap<(GroupId, u64), (NodeId, u64)>,
+    of: SortedMap<(GroupId, u64), (NodeId, u64)>,
     compared: u64,
 }
 

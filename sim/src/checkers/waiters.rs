@@ -3,9 +3,8 @@
 //!
 //! This follows what the tasks of one executor have told it.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use drey_core::executor::Waiter;
+use drey_core::internal::sorted::{SortedMap, SortedSet};
 
 use super::{Violation, ensure};
 
@@ -25,14 +24,14 @@ pub(crate) type Queue = usize;
 /// The clients that one executor has told to wait.
 #[derive(Debug, Default)]
 pub(crate) struct Blocked {
-    waiters: BTreeMap<Waiter, Waiting>,
+    waiters: SortedMap<Waiter, Waiting>,
     now_ms: u64,
     /// The length of each list, after the running round's tasks so far.
-    lens: BTreeMap<Queue, u64>,
+    lens: SortedMap<Queue, u64>,
     /// The queues that have grown in this round, or whose waiters have left.
-    touched: BTreeSet<Queue>,
+    touched: SortedSet<Queue>,
     /// The readers of a stream that has grown in this round, while they waited.
-    readers: BTreeSet<Waiter>,
+    readers: SortedSet<Waiter>,
     violation: Option<Violation>,
 }
 

@@ -16,6 +16,7 @@ mod workload_clients;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use drey_core::internal::sorted::{IndirectSort, SortedMap};
 use drey_core::name::BucketName;
 use drey_core::operation::{Operation, Reply};
 use drey_core::system::{Members, SystemWrite};
@@ -157,9 +158,9 @@ pub struct Clients {
     /// The clients of the workloads. They come after all other clients.
     workload_clients: Vec<WorkloadClient>,
     /// Requests of workload clients that wait for a session.
-    deferred: BTreeMap<usize, Request>,
+    deferred: SortedMap<usize, Request>,
     /// The clients that will read what they have just written: the object, and the host to ask.
-    rereads: BTreeMap<usize, (ObjectId, usize)>,
+    rereads: SortedMap<usize, (ObjectId, usize)>,
     /// All operations on objects, and their results.
     pub history: History,
     states: Vec<State>,
@@ -175,7 +176,7 @@ pub struct Clients {
     /// The hosts of the members.
     pub hosts: Vec<usize>,
     /// The incarnation of each member's disk.
-    incarnations: BTreeMap<NodeId, Incarnation>,
+    incarnations: SortedMap<NodeId, Incarnation>,
     /// The latest known list of members.
     pub members: Option<Arc<Members>>,
     /// Whether the last removal of a member was refused.
@@ -223,8 +224,8 @@ impl Clients {
             keyspace,
             workloads,
             workload_clients,
-            deferred: BTreeMap::new(),
-            rereads: BTreeMap::new(),
+            deferred: SortedMap::new(),
+            rereads: SortedMap::new(),
             history: History::default(),
             states: (0..clients).map(|_| State::Idle(0)).collect(),
             sessions: (0..clients).map(|_| Sessions::default()).collect(),
@@ -232,7 +233,7 @@ impl Clients {
             is_drawing: true,
             is_winding_down: false,
             hosts: (1..=plan.nodes).collect(),
-            incarnations: BTreeMap::new(),
+            incarnations: SortedMap::new(),
             members: None,
             removal_refused: false,
             refused_incarnations: Vec::new(),
@@ -323,7 +324,7 @@ impl Clients {
                 }
             }
         }
-        let mut datagrams: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
+        let mut datagrams: SortedMap<usize, Vec<u8>> = SortedMap::new();
         for client in 0..self.states.len() {
             let asked = match self.states[client] {
                 State::Waiting { give_up_ms, .. } if now_ms >= give_up_ms || self.is_lost(client, shared) => {
@@ -423,7 +424,7 @@ impl Clients {
 fn floods_ms(plan: &Plan) -> Vec<u64> {
     let rng = &mut Rng::stream(plan.seed, "floods", 1);
     let mut floods_ms: Vec<u64> = (0..plan.clients.floods).map(|_| rng.between(3_000, plan.faults_ms)).collect();
-    floods_ms.sort_unstable_by(|one, other| other.cmp(one));
+    floods_ms.indirect_sort_by(|one, other| other.cmp(one));
     floods_ms
 }
 

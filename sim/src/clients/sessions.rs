@@ -2,8 +2,7 @@
 //! They repeat a write with the same id through any node until they know its outcome. The checkers
 //! see it as one operation. If it was applied twice, an old value would replace a newer one.
 
-use std::collections::BTreeMap;
-
+use drey_core::internal::sorted::SortedMap;
 use drey_core::operation::{Operation, Reply, WriteId};
 use drey_core::{Error, GroupId};
 
@@ -19,7 +18,7 @@ const KEYED_EVERY: u64 = 4;
 
 /// The sessions of one client, by group.
 #[derive(Default)]
-pub struct Sessions(BTreeMap<GroupId, Session>);
+pub struct Sessions(SortedMap<GroupId, Session>);
 
 struct Session {
     id: u64,

@@ -5,9 +5,8 @@
 //! A delayed datagram waits on the receiver's side of the network. It arrives even if the sender or
 //! the receiver has restarted meanwhile.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use drey_core::internal::sorted::SortedMap;
 
 use crate::driver::{Datagram, Net};
 use crate::faults::{Fault, Faults};
@@ -41,7 +40,7 @@ struct Path {
     /// The number of the next datagram to receive.
     next: u64,
     /// Datagrams that arrived before their turn, by number, with their times of arrival.
-    early: BTreeMap<u64, (u64, Datagram)>,
+    early: SortedMap<u64, (u64, Datagram)>,
 }
 
 /// The network.
@@ -53,7 +52,7 @@ pub struct Network {
     paths: Vec<Vec<Path>>,
     /// For each receiver, the delayed datagrams, ordered by the time at which they may be received
     /// and then by a count.
-    delayed: Vec<BTreeMap<(u64, u64), Datagram>>,
+    delayed: Vec<SortedMap<(u64, u64), Datagram>>,
     /// Whether datagrams between two hosts stay in order, as in a connection.
     pub in_order: bool,
     /// The number of delayed datagrams.
@@ -66,7 +65,7 @@ impl Network {
     /// Creates a network.
     pub fn new(rng: Rng, rates: NetworkPlan, hosts: usize) -> Network {
         let paths = (0..hosts).map(|_| (0..hosts).map(|_| Path::default()).collect()).collect();
-        let delayed = (0..hosts).map(|_| BTreeMap::new()).collect();
+        let delayed = (0..hosts).map(|_| SortedMap::new()).collect();
         Network { rng, rates, paths, delayed, in_order: false, waited: 0, sent: 0 }
     }
 

@@ -2,7 +2,6 @@
 //! whatever the others have persisted. It can report an error, and some persists continue in the background.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use drey_core::ShardId;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::store::{MemoryStore, MemoryView, Read, Store, StoreError, WriteSet};
 
 use crate::faults::{Fault, Faults};
@@ -88,7 +88,7 @@ pub struct SharedStore {
 }
 
 /// The batches of each shard that a crash can lose: their numbers, and the writes that undo them.
-type Volatile = BTreeMap<Option<ShardId>, Vec<(u64, WriteSet)>>;
+type Volatile = SortedMap<Option<ShardId>, Vec<(u64, WriteSet)>>;
 
 /// A persist that one handle has begun.
 #[derive(Clone, Copy)]

@@ -2,6 +2,7 @@
 //! replicas must find the difference, and all replicas must become equal again.
 
 use drey_core::GroupId;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_core::operation::Operation;
 use drey_core::placement::group_of;
@@ -30,7 +31,7 @@ pub(super) fn corrupted_store(world: &mut World, plan: &Plan, hosts: &[usize]) -
     let rng = &mut Rng::stream(plan.seed, "trial", 1);
     let buckets = world.clients.borrow().keyspace.buckets.clone();
     let mut groups: Vec<GroupId> = buckets.iter().map(|bucket| group_of(bucket, plan.groups)).collect();
-    groups.sort_unstable();
+    groups.indirect_sort();
     groups.dedup();
     rng.shuffle(&mut groups);
     // Leaders may be hit, too. But only one replica of each group may differ, or no one could know

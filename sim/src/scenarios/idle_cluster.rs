@@ -1,8 +1,7 @@
 //! A scenario without faults or requests for a minute. Leadership must be spread evenly, and then
 //! stay where it is.
 
-use std::collections::BTreeMap;
-
+use drey_core::internal::sorted::SortedMap;
 use drey_core::placement::{all_groups, shard_of};
 
 use crate::checkers::Violation;
@@ -35,7 +34,7 @@ pub(super) fn idle_cluster(world: &mut World, plan: &Plan, hosts: &[usize]) -> R
     if shards.iter().any(|&count| count != shards[0]) {
         return Ok(());
     }
-    let mut led: BTreeMap<_, usize> = BTreeMap::new();
+    let mut led: SortedMap<_, usize> = SortedMap::new();
     for (group, (leader, _)) in all_groups(plan.groups).zip(&after) {
         *led.entry((shard_of(group, shards[0]), *leader)).or_default() += 1;
     }

@@ -1,5 +1,6 @@
 //! A scenario in which all members but one lose their stores.
 
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::placement::all_groups;
 
 use super::{PROGRESS_MS_MAX, add_puts};
@@ -21,7 +22,7 @@ pub(super) fn lost_stores(world: &mut World, plan: &Plan, hosts: &[usize]) -> Re
     let mut hosts = hosts.to_vec();
     rng.shuffle(&mut hosts);
     // The remaining member must be a voter, because read replicas cannot lead.
-    hosts.sort_by_key(|&host| !world.votes(host));
+    hosts.indirect_sort_by_key(|&host| !world.votes(host));
     let (survivor_host, lost_hosts) = (hosts[0], &hosts[1..]);
     let is_behind = rng.chance(500);
     if is_behind {

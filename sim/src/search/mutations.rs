@@ -2,6 +2,7 @@
 //! one breaks the bug's invariant.
 
 use drey_core::internal::set_mutation;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::mutation::Mutation;
 
 use crate::checkers::Violation;
@@ -55,7 +56,7 @@ pub fn are_found(bugs: &[NumberedBug], seeds: &[u64], threads: usize) -> bool {
         outcomes.push((place as usize, outcome));
         true
     });
-    outcomes.sort_by_key(|(place, _)| *place);
+    outcomes.indirect_sort_by_key(|(place, _)| *place);
 
     println!("| # | planted bug | broken invariant | seed |\n| --- | --- | --- | --- |");
     let mut found = 0;

@@ -1,11 +1,10 @@
 //! Counts the operations inside requests, and the kinds of replies. The lists come from core, so that
 //! a new kind is reported as missing until a workload has it.
 
-use std::collections::BTreeMap;
-
 use drey_core::Error;
 use drey_core::collection::Kind;
 use drey_core::internal::Variants;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::machine::entry::EntryCommands;
 use drey_core::operation::keyspace::{EventsEnd, ImportStep, KeyspaceRead, KeyspaceWrite, Outcome, Refusal, SortField};
 use drey_core::operation::{
@@ -81,7 +80,7 @@ categories! {
 
 /// The counts, by category and kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Operations(BTreeMap<(&'static str, &'static str), u64>);
+pub(super) struct Operations(SortedMap<(&'static str, &'static str), u64>);
 
 impl Operations {
     fn count<T: Category>(&mut self, value: &T) {

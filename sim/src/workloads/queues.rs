@@ -5,14 +5,13 @@
 //! Each element is taken once, and those of one list in their order. After the faults, the consumers
 //! empty the lists, also those of a full bucket.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use bytes::{Buf, Bytes};
 use drey_core::collection::internal::Returned;
 use drey_core::collection::stream::Id;
 use drey_core::collection::{Collection, Kind};
 use drey_core::executor::internal::TaskView;
 use drey_core::executor::{Overlay, Task, ViewPages, Waiter};
+use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Condition, Operation, Reply, Write};
 
@@ -147,13 +146,13 @@ pub(super) struct Queues {
     operations: u32,
     max_bytes: Option<u64>,
     /// The elements that may have been pushed, with the events at which that began and was acknowledged.
-    pushed: BTreeMap<u64, (u64, Option<u64>)>,
+    pushed: SortedMap<u64, (u64, Option<u64>)>,
     /// The events at which the pop of each element began and was answered.
-    taken: BTreeMap<u64, (u64, u64)>,
+    taken: SortedMap<u64, (u64, u64)>,
     unknown_pops: usize,
     count: u64,
     /// After the faults: the clients that are not done. A consumer is done when it finds both lists empty.
-    unserved: Option<BTreeSet<usize>>,
+    unserved: Option<SortedSet<usize>>,
 }
 
 impl Queues {
@@ -168,8 +167,8 @@ impl Queues {
             has_bucket: false,
             states: Default::default(),
             called: [0; CLIENTS],
-            pushed: BTreeMap::new(),
-            taken: BTreeMap::new(),
+            pushed: SortedMap::new(),
+            taken: SortedMap::new(),
             unknown_pops: 0,
             count: 0,
             unserved: None,

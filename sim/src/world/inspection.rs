@@ -4,6 +4,7 @@
 use std::cell::Ref;
 use std::sync::Arc;
 
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::placement::all_groups;
 use drey_core::system::{Members, Vote};
 use drey_core::wire::format::FORMAT_WITH_READ_REPLICAS;
@@ -92,7 +93,7 @@ impl World {
             return false;
         }
         let mut members: Vec<NodeId> = self.nodes.iter().filter_map(|node| Some(node.borrow().member()?.id)).collect();
-        members.sort_unstable();
+        members.indirect_sort();
         let voters = self.voters();
         let replicas: Vec<NodeId> = members.iter().copied().filter(|member| !voters.contains(member)).collect();
         let never_votes =

@@ -15,6 +15,7 @@ use crate::machine::read::{Wanted, read_entries};
 use crate::name::{BucketName, Key};
 use crate::operation::typed::{Changes, Reply};
 use crate::operation::{ChangeKind, ChangesRead, HistoryInfo, KeyHistory, KeyVersion, Moment};
+use crate::sorted::SortedMap;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 
@@ -103,11 +104,7 @@ impl Catalog {
 
 impl History {
     /// `sizes` has the known sizes of data versions.
-    pub(in crate::machine) fn describe(
-        &self,
-        walls_ahead_ms: i64,
-        sizes: &std::collections::BTreeMap<Version, u64>,
-    ) -> HistoryInfo {
+    pub(in crate::machine) fn describe(&self, walls_ahead_ms: i64, sizes: &SortedMap<Version, u64>) -> HistoryInfo {
         let emptied_bytes = self.former_data_versions().filter_map(|data_version| sizes.get(&data_version)).sum();
         HistoryInfo {
             keep_ms: self.keep_ms,

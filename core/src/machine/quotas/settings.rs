@@ -1,6 +1,5 @@
 //! Changes the maximum size, the default time to live and the eviction policy of a bucket.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -14,6 +13,7 @@ use crate::machine::record::{damaged, read_kind};
 use crate::machine::state::Machine;
 use crate::name::BucketName;
 use crate::operation::typed::{Entry, Reply};
+use crate::sorted::SortedMap;
 use crate::store::{Read, StoreError};
 
 /// New settings of a bucket. None keeps a setting, and `Some(None)` removes a limit.
@@ -45,7 +45,7 @@ pub struct Policy {
     pub(super) resume_key: Bytes,
 }
 
-pub(in crate::machine) type Policies = BTreeMap<BucketName, Policy>;
+pub(in crate::machine) type Policies = SortedMap<BucketName, Policy>;
 
 codec! { struct LimitsChange { default_ttl_ms, max_bytes, evicts, had_default_ttl } }
 codec! { struct Policy { evicts, had_default_ttl, evicted_keys, step, resume_ms, resume_key } }

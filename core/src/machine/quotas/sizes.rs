@@ -4,7 +4,7 @@
 //! Sizes are not replicated: each replica counts for itself. A write to such a bucket costs one
 //! more read for each changed key, to know the size of the old value.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use crate::machine::record::{Bucket, ValueRecord, damaged};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::needs::SpaceNeeded;
 use crate::operation::typed::Command;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::Version;
 
@@ -36,7 +37,7 @@ pub struct BucketBound {
 /// The sizes of the buckets that have a bound, by data version.
 #[derive(Clone, Debug, Default)]
 pub(in crate::machine) struct Sizes {
-    by_bucket: BTreeMap<Version, Size>,
+    by_bucket: SortedMap<Version, Size>,
 }
 
 /// The size of a bucket's keys and values. Expired keys count until they are removed.
@@ -58,7 +59,7 @@ impl Size {
 
 impl Machine {
     /// Returns the data versions whose sizes count against a bound.
-    pub(in crate::machine) fn bounded_data_versions(&self) -> BTreeSet<Version> {
+    pub(in crate::machine) fn bounded_data_versions(&self) -> SortedSet<Version> {
         let bounded = self.buckets.iter().filter(|(_, bucket)| bucket.max_bytes.is_some());
         bounded.flat_map(|(name, bucket)| self.data_versions(name, bucket)).collect()
     }
@@ -67,7 +68,7 @@ impl Machine {
     pub(in crate::machine) fn count_bounded_buckets(&mut self) {
         let mut sizes = Sizes::uncounted(self.bounded_data_versions(), self.generation());
         self.sizes.by_bucket.retain(|data_version, _| sizes.by_bucket.contains_key(data_version));
-        sizes.by_bucket.append(&mut self.sizes.by_bucket);
+        sizes.by_bucket.extend(std::mem::take(&mut self.sizes.by_bucket));
         self.sizes = sizes;
     }
 
@@ -105,7 +106,7 @@ impl Machine {
 
 impl Sizes {
     /// Returns the sizes for a state of which nothing is counted yet.
-    pub(in crate::machine) fn uncounted(data_versions: BTreeSet<Version>, generation: Generation) -> Sizes {
+    pub(in crate::machine) fn uncounted(data_versions: SortedSet<Version>, generation: Generation) -> Sizes {
         let size = |data_version| {
             (data_version, Size { next: Some(generation.data(data_version).key(&[])), ..Size::default() })
         };
@@ -124,7 +125,7 @@ impl Sizes {
     }
 
     /// Returns the sizes above which the reserves of workers begin.
-    pub(in crate::machine) fn reserves(&self) -> BTreeMap<Version, u64> {
+    pub(in crate::machine) fn reserves(&self) -> SortedMap<Version, u64> {
         self.by_bucket.iter().map(|(version, size)| (*version, size.accepted_bytes.unwrap_or(size.bytes))).collect()
     }
 
@@ -147,7 +148,7 @@ impl Sizes {
     }
 
     /// Returns whether these are the sizes of exactly those data versions.
-    pub(in crate::machine) fn are_of(&self, data_versions: &BTreeSet<Version>) -> bool {
+    pub(in crate::machine) fn are_of(&self, data_versions: &SortedSet<Version>) -> bool {
         self.by_bucket.keys().eq(data_versions)
     }
 
@@ -224,7 +225,7 @@ impl Sizes {
     }
 
     /// Returns the sizes that are fully counted, by data version.
-    pub(in crate::machine) fn counted(&self) -> BTreeMap<Version, u64> {
+    pub(in crate::machine) fn counted(&self) -> SortedMap<Version, u64> {
         let counted = self.by_bucket.iter().filter(|(_, size)| size.next.is_none());
         counted.map(|(data_version, size)| (*data_version, size.bytes)).collect()
     }

@@ -12,8 +12,6 @@
 //! ```
 //! Entries before format 17 write the format 1, without the owner and the bucket.
 
-use std::collections::BTreeMap;
-
 use bytes::{BufMut, Bytes};
 
 use crate::codec::Codec;
@@ -23,6 +21,7 @@ use crate::machine::pending::PendingWrites;
 use crate::machine::sessions::AppliedEntry;
 use crate::machine::sessions::shares::{Losers, Shares, Tenant};
 use crate::operation::WriteId;
+use crate::sorted::SortedMap;
 use crate::types::LogIndex;
 
 const FORMAT: u8 = 2;
@@ -36,9 +35,9 @@ const EXPIRED_REMOVED_MAX: usize = 2;
 /// The idempotency keys of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::machine) struct IdempotencyKeys {
-    by_id: BTreeMap<u64, KnownKey>,
+    by_id: SortedMap<u64, KnownKey>,
     /// The oldest first.
-    by_age: BTreeMap<(LogIndex, u64), Tenant>,
+    by_age: SortedMap<(LogIndex, u64), Tenant>,
     counts: Shares,
     /// The sizes of the records.
     bytes: Shares,

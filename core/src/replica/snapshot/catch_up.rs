@@ -6,14 +6,13 @@
 //! space is short, when its disk fails or lags, and when its members make no progress or fall
 //! further and further behind. These members then need a new snapshot.
 
-use std::collections::BTreeMap;
-
 use crate::copies::{CopyProblem, RestartReason, SpoolBlock, SpoolJob};
 use crate::disk_space::DiskSpace;
 use crate::raft::Position;
 use crate::replica::snapshot::progress::Pace;
 use crate::replica::snapshot::spool::Spool;
 use crate::replica::{Replica, Turn};
+use crate::sorted::SortedMap;
 use crate::types::{LogIndex, NodeId, Ticket};
 
 /// The most blocks that are on their way to one member.
@@ -29,7 +28,7 @@ const LOST_SEGMENTS_MAX: u64 = 64;
 #[derive(Default)]
 pub(super) struct CatchUp {
     pub spool: Spool,
-    pub members: BTreeMap<NodeId, LaggingMember>,
+    pub members: SortedMap<NodeId, LaggingMember>,
     /// The block that is being read.
     reading: Option<Ticket>,
 }
@@ -66,7 +65,8 @@ impl CatchUp {
             snapshot_bytes: 0,
             pace: Pace::default(),
         };
-        self.members.entry(peer).insert_entry(member).into_mut()
+        self.members.insert(peer, member);
+        self.members.get_mut(&peer).expect("it was just inserted")
     }
 }
 

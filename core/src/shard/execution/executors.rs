@@ -30,6 +30,7 @@ use crate::replica::Replica;
 use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
+use crate::sorted::SortedSet;
 use crate::types::{GroupId, LogIndex, Term, Tick};
 
 /// The longest time for which a fence holds writes. A script of Redis may take 5 s.
@@ -84,7 +85,7 @@ pub(super) struct Executor {
     /// The running round has them.
     pub(super) waiters: Waiters,
     /// The clients that the last round has woken, and until when the next one waits for them.
-    woken: BTreeSet<BlockedClient>,
+    woken: SortedSet<BlockedClient>,
     awaits_until_ms: Option<u64>,
 }
 

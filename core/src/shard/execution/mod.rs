@@ -12,7 +12,7 @@ mod logged_rounds;
 mod look_ahead;
 mod sessions;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::mem;
 
 use crate::error::Error;
@@ -26,6 +26,7 @@ use crate::output::{Event, Output};
 use crate::placement::group_of;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
+use crate::sorted::SortedMap;
 use crate::types::{GroupId, NodeId, RequestId, Term, Tick};
 pub(super) use calls::Work;
 
@@ -51,11 +52,11 @@ enum Purpose {
 pub(super) struct Execution {
     calls: calls::Calls,
     sessions: sessions::Sessions,
-    executors: BTreeMap<ExecutorName, executors::Executor>,
+    executors: SortedMap<ExecutorName, executors::Executor>,
     fenced_groups: BTreeSet<GroupId>,
     proposed_rounds: u64,
     /// The shard's own requests, and their answers.
-    purposes: BTreeMap<RequestId, Purpose>,
+    purposes: SortedMap<RequestId, Purpose>,
     pub answers: Vec<(RequestId, Result<Reply, Error>)>,
     finished: Vec<FinishedRound>,
     /// The outputs of this turn.

@@ -5,13 +5,14 @@
 #![allow(unsafe_code)]
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::io;
 use std::os::fd::RawFd;
 use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use drey_core::internal::sorted::SortedMap;
 use io_uring::types::{Fd, Timespec};
 use io_uring::{EnterFlags, IoUring, opcode, squeue};
 use slab::Slab;
@@ -49,7 +50,7 @@ struct Reactor {
     ring: IoUring,
     unsubmitted: VecDeque<squeue::Entry>,
     sockets: Slab<Socket>,
-    timers: BTreeMap<TimerKey, Waker>,
+    timers: SortedMap<TimerKey, Waker>,
     /// The times of the timeouts in the ring, the earliest last. None is cancelled: a needless wake
     /// costs less.
     timeouts: Vec<Instant>,

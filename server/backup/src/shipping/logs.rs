@@ -1,11 +1,11 @@
 //! The threads that ship segments, and when they do.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use drey_core::internal::shipping::{Message, ObjectError, Shipped, Wanted};
+use drey_core::internal::sorted::SortedMap;
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{GroupId, Term};
 use drey_io::internal::{LedGroup, members};
@@ -45,7 +45,7 @@ pub(super) fn thread_of(group: GroupId) -> u32 {
 
 impl Job {
     pub(super) fn ship_logs(&self, number: u32) {
-        let mut states: BTreeMap<GroupId, LogState> = BTreeMap::new();
+        let mut states: SortedMap<GroupId, LogState> = SortedMap::new();
         while !self.has_stopped() {
             let all = if self.owns_fork() { locked(&self.led).clone() } else { Vec::new() };
             let is_urgent = all.iter().map(|led| led.unshipped_bytes).sum::<u64>() >= URGENT_BYTES;

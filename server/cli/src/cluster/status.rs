@@ -1,6 +1,7 @@
 //! `drey node` and `drey cluster`: the status of one node, and of the cluster as that node sees it.
 
 use drey_client::proto::{Finding, StatusResponse};
+use drey_core::internal::sorted::IndirectSort;
 use drey_service::internal::findings_of_cluster;
 use drey_service::json::copies::{CopyView, WithCopies};
 use drey_service::json::former_names::WithFormerNames;
@@ -162,7 +163,7 @@ fn merged(survey: &Survey) -> StatusResponse {
         status.copies.retain(|copy| copy.from != leader.node);
         status.copies.extend(leader.copies.iter().filter(|copy| copy.from == leader.node).cloned());
     }
-    status.copies.sort_by_key(|copy| (copy.group, copy.to));
+    status.copies.indirect_sort_by_key(|copy| (copy.group, copy.to));
     status
 }
 

@@ -1,12 +1,12 @@
 //! The table of settings, with their properties as clap knows them.
 
-use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::num::{IntErrorKind, ParseIntError};
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Args, Command, Error};
+use drey_core::internal::sorted::SortedSet;
 use drey_service::Settings;
 
 use super::variables;
@@ -65,7 +65,7 @@ impl Table {
             others.map(move |other| (setting.key().min(other), setting.key().max(other))).collect::<Vec<_>>()
         });
         // Both may name the other.
-        pairs.collect::<BTreeSet<_>>().into_iter()
+        pairs.collect::<SortedSet<_>>().into_iter()
     }
 
     /// Returns the key that is most similar to an unknown one, which may be in a group.

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand, value_parser};
 use drey_client::proto::{CallsRequest, CallsResponse, KeySize, LargestKeysRequest};
 use drey_client::{Client, Error};
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_service::json::calls::{CallsView, KeySizeView};
 use drey_service::text::numbers::{format_bytes, format_count, format_quantity};
@@ -127,7 +128,7 @@ pub(crate) async fn largest_keys(
     while let Some(start) = next {
         let part = client.largest_keys(LargestKeysRequest { bucket: bucket.to_owned(), start, limit }).await?;
         largest.extend(part.keys);
-        largest.sort_by_key(|key| Reverse(key.bytes));
+        largest.indirect_sort_by_key(|key| Reverse(key.bytes));
         largest.truncate(limit as usize);
         examined += part.examined;
         next = part.next;

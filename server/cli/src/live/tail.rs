@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use drey_client::proto::{TailItem, TailRequest, TailResponse};
+use drey_core::internal::sorted::IndirectSort;
 use drey_service::json::live::{DetailedEvent, EventView, detailed_events};
 use drey_service::text::duration;
 use nu_ansi_term::{Color, Style};
@@ -130,7 +131,7 @@ impl TailArgs {
                 Ok(None) | Err(_) => break,
             }
         }
-        earlier.sort_by_key(|(_, item)| item.at_ms);
+        earlier.indirect_sort_by_key(|(_, item)| item.at_ms);
         earlier.into_iter().try_for_each(|(member, item)| print(context, &member, vec![item], 0))
     }
 }

@@ -1,9 +1,9 @@
 //! The Redis commands that the node supports, and drey's own, for help, hints and completion.
 
-use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use clap::Subcommand;
+use drey_core::internal::sorted::SortedMap;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::history::HistoryCommand;
@@ -47,7 +47,7 @@ pub(super) struct Argument {
 
 /// All commands, by name.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Commands(BTreeMap<String, Command>);
+pub(super) struct Commands(SortedMap<String, Command>);
 
 /// Returns the fields of a map, which the protocol sends as an array of names and values.
 fn fields(frame: &OwnedFrame) -> impl Iterator<Item = (String, &OwnedFrame)> {
@@ -121,7 +121,7 @@ impl Commands {
     }
 
     fn list(&self) -> String {
-        let mut groups = BTreeMap::<&str, Vec<&str>>::new();
+        let mut groups = SortedMap::<&str, Vec<&str>>::new();
         for command in self.0.values() {
             groups.entry(&command.group).or_default().push(&command.name);
         }

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use drey_core::internal::access::{Buckets, KeyGrant, Level, RecordName, Role, User};
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::KeyRange;
 use drey_core::system::Identities;
 use drey_etcd_api::{
@@ -70,7 +71,7 @@ pub(crate) async fn get(keyspace: Keyspace<'_>, RoleRequest { role, .. }: RoleRe
     };
     let grants = role.grants.iter().filter(|grant| grant.buckets.contains(keyspace.name.as_str()));
     let mut perm: Vec<_> = grants.map(permission_of).collect();
-    perm.sort_by(|one, other| one.key.cmp(&other.key));
+    perm.indirect_sort_by(|one, other| one.key.cmp(&other.key));
     Ok(RoleResponse { header: local_header(keyspace).await?, perm })
 }
 

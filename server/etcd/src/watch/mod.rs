@@ -6,13 +6,14 @@
 
 mod watcher;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::operation::ReadMode;
 use drey_core::operation::keyspace::Header;
 use drey_core::{Error, Version};
@@ -48,7 +49,7 @@ pub(crate) struct WatchStream {
     context: StreamContext,
     /// None after the client has closed its side.
     requests: Option<stream::BoxedLocal<Served<WatchRequest>>>,
-    slots: BTreeMap<i64, Slot>,
+    slots: SortedMap<i64, Slot>,
     /// See [`WATCHERS_PER_WATCH`].
     watches: Vec<Permit>,
     compacted: VecDeque<i64>,
@@ -93,7 +94,7 @@ impl Responder for WatchStream {
         WatchStream {
             context,
             requests: Some(requests),
-            slots: BTreeMap::new(),
+            slots: SortedMap::new(),
             watches: Vec::new(),
             compacted: VecDeque::new(),
             next_id: 0,

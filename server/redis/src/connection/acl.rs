@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::internal::access::{BucketRights, Privileges, RecordName, User};
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_core::system::Identities;
 use drey_io::runtime;
@@ -103,7 +104,7 @@ async fn set_user(call: &Call, bucket: &BucketName, name: &Bytes, rules: &[Bytes
 async fn delete_users(call: &Call, names: &[Bytes]) -> Result<Value, Refusal> {
     let administration = call.administration().await?;
     let mut names: Vec<&str> = names.iter().flat_map(|name| str::from_utf8(name)).collect();
-    names.sort_unstable();
+    names.indirect_sort();
     names.dedup();
     if names.contains(&DEFAULT) {
         return Err(Refusal::new("ERR The 'default' user cannot be removed"));
@@ -120,7 +121,7 @@ async fn list(call: &Call, show: impl Fn(&Identities, &Arc<User>) -> Value) -> R
     let administration = call.administration().await?;
     let identities = administration.users();
     let mut users: Vec<_> = identities.users().cloned().chain(anonymous(identities)).collect();
-    users.sort_by(|one, other| one.name.cmp(&other.name));
+    users.indirect_sort_by(|one, other| one.name.cmp(&other.name));
     let mut lines = Vec::new();
     let mut bytes = 0;
     let mut slice = TimeSlice::begin();

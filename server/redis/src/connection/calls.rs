@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::Error;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_io::runtime;
@@ -57,7 +58,7 @@ pub(crate) fn answer(topic: Topic, question: &Question) -> Answer {
 }
 
 fn newest(mut calls: Vec<SlowCall>) -> Vec<SlowCall> {
-    calls.sort_by_key(|slow| Reverse(id_of(slow)));
+    calls.indirect_sort_by_key(|slow| Reverse(id_of(slow)));
     calls.truncate(LIMIT_MAX);
     calls
 }
@@ -146,7 +147,7 @@ impl Monitor {
         positions.append(&mut self.positions);
         positions.truncate(POSITIONS_MAX);
         self.positions = positions;
-        calls.sort_by_key(|call| call.at_ms);
+        calls.indirect_sort_by_key(|call| call.at_ms);
         Ok(calls)
     }
 

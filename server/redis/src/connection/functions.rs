@@ -1,10 +1,10 @@
 //! `FUNCTION`. The client's node loads a library, and then replaces all functions of the bucket in one write.
 
-use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::internal::small_limits::VALUE_BYTES_MAX;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::name::BucketName;
 use drey_core::operation::WriteId;
 use drey_core::system::Permission;
@@ -105,7 +105,7 @@ async fn read(call: &Call, bucket: &BucketName) -> Result<Libraries, Refusal> {
 
 /// Returns the code of the libraries of all numbered buckets. Redis has only one library of each name.
 pub(super) async fn of_all_databases(call: &Call) -> Result<Vec<Bytes>, Refusal> {
-    let mut codes = BTreeMap::new();
+    let mut codes = SortedMap::new();
     for bucket in (0..DATABASES).map(bucket_of_number) {
         for Library { name, code, .. } in read(call, &bucket).await?.all {
             if *codes.entry(name).or_insert_with(|| code.clone()) != code {

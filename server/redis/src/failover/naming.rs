@@ -5,7 +5,8 @@
 //! no node that it hears has lately heard the named one. So one cut link changes nothing.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+
+use drey_core::internal::sorted::SortedMap;
 
 use crate::questions::{Beat, Health, Place};
 
@@ -30,7 +31,7 @@ pub(super) struct Naming {
     pub named: Option<Place>,
     /// When the named node is replaced, unless somebody hears it before.
     due_ms: u64,
-    peers: BTreeMap<u64, Peer>,
+    peers: SortedMap<u64, Peer>,
 }
 
 impl Naming {

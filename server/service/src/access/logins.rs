@@ -1,10 +1,10 @@
 //! Exchanges a token for a [`Login`], which expires: for etcd's API, and for the cookie of the dashboard.
 
-use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use drey_core::Error;
 use drey_core::internal::access::User;
+use drey_core::internal::sorted::SortedSet;
 use drey_core::system::TokenHash;
 use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_io::runtime;
@@ -22,7 +22,7 @@ const SESSION_MS: u64 = 3_600_000;
 const ENDED_SESSIONS_MAX: usize = 4_096;
 
 /// The sessions that were logged out of, in the order of their expiry.
-static ENDED_SESSIONS: Mutex<BTreeSet<(u64, TokenHash)>> = Mutex::new(BTreeSet::new());
+static ENDED_SESSIONS: Mutex<SortedSet<(u64, TokenHash)>> = Mutex::new(SortedSet::new());
 
 /// Returns whether somebody has logged out of a session in this process. `text` is the form in which it is sent.
 pub(super) fn has_ended(login: &Login, text: &[u8]) -> bool {

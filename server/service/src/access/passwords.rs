@@ -4,7 +4,6 @@
 //! the passwords that were right, so that further logins are quick. All attempts of an address for a user take turns,
 //! and a wrong one delays the next. A right password must wait for its turn too, or its quick reply would give it away.
 
-use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,6 +13,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use drey_core::Error;
 use drey_core::internal::access::{SecretKind, User};
+use drey_core::internal::sorted::SortedMap;
 use drey_core::operation::Owner;
 use drey_core::system::TokenHash;
 use drey_io::internal::state_of;
@@ -35,10 +35,10 @@ const QUEUES_MAX: usize = 1_024;
 #[derive(Default)]
 struct Logins {
     /// The passwords that were right, by the hashes of their tokens.
-    known: BTreeMap<TokenHash, Known>,
+    known: SortedMap<TokenHash, Known>,
     /// Its size after the removed ones were last dropped.
     known_before: usize,
-    queues: BTreeMap<(Owner, Option<IpAddr>), Queue>,
+    queues: SortedMap<(Owner, Option<IpAddr>), Queue>,
 }
 
 /// A fair lock around the time of the next turn.

@@ -10,6 +10,7 @@ use drey_client::proto::{
 use drey_core::Error;
 use drey_core::internal::Write;
 use drey_core::internal::access::{NAME_BYTES_MAX, ROLES_MAX, Record, RecordName, Secret, SecretKind, User};
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_core::system::{Identities, SystemWrite};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
@@ -50,7 +51,7 @@ pub fn new_etcd_user(name: String) -> User {
 pub fn add_roles(user: &mut User, roles: &[String]) {
     // One more than the maximum is enough for the refusal.
     user.roles.extend(roles.iter().take(ROLES_MAX + 1).cloned());
-    user.roles.sort_unstable();
+    user.roles.indirect_sort();
     user.roles.dedup();
 }
 

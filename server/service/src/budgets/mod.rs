@@ -32,11 +32,11 @@ pub(crate) mod transaction;
 mod turns;
 mod unfinished;
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
+use drey_core::internal::sorted::SortedMap;
 use drey_core::limits::{REQUESTS_PENDING_MAX, TASKS_PENDING_BYTES_MAX, WATCHES_WAITING_MAX};
 use drey_core::operation::LimitStatus;
 use drey_io::internal::MemoryPlan;
@@ -95,7 +95,7 @@ pub struct Budgets {
     pub(crate) memory: MemoryPlan,
     resources: [Limit; Resource::ALL.len()],
     usage: Usage,
-    shares: Mutex<BTreeMap<Tenant, Weak<Share>>>,
+    shares: Mutex<SortedMap<Tenant, Weak<Share>>>,
     clients: Mutex<Clients>,
     script_time_limit_ms: AtomicU64,
     etcd_limits: OnceLock<EtcdLimits>,
@@ -108,7 +108,7 @@ pub struct Budgets {
 
 #[derive(Debug, Default)]
 struct Clients {
-    connected: BTreeMap<u64, Connected>,
+    connected: SortedMap<u64, Connected>,
     last: u64,
     /// The allowed origins of web pages, for clients that connect from now on.
     cors_origins: Arc<[String]>,

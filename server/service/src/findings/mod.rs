@@ -15,6 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drey_client::proto::{Finding, StatusResponse};
+use drey_core::internal::sorted::IndirectSort;
 use drey_io::internal::{LastUses, state_of};
 use drey_io::{NodeHandle, runtime};
 use futures_lite::future::block_on;
@@ -103,7 +104,7 @@ pub fn findings_of_cluster<'a>(statuses: impl IntoIterator<Item = &'a StatusResp
     let mut all: Vec<&Finding> = statuses.into_iter().flat_map(|status| &status.findings).collect();
     // A newer member may know further kinds.
     let place = |finding: &Finding| FINDING_KINDS.iter().position(|kind| *kind == finding.kind).unwrap_or(usize::MAX);
-    all.sort_by_key(|finding| (finding.is_notice, place(finding), &finding.summary, finding.since_ms));
+    all.indirect_sort_by_key(|finding| (finding.is_notice, place(finding), &finding.summary, finding.since_ms));
     all.dedup_by_key(|finding| finding.summary.clone());
     all.into_iter().cloned().collect()
 }

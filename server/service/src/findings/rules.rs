@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use drey_client::proto::Finding;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::internal::{CopyStage, CopyStatus};
 use drey_core::limits::HISTORY_MS_MAX;
 use drey_core::operation::GroupStatus;
@@ -74,7 +75,7 @@ const HISTORY_AGE_MS_MIN: u64 = 3_600_000;
 pub(super) fn apply(samples: &Samples) -> Vec<Finding> {
     let of_rule = |(kind, rule): (&'static str, Rule)| {
         let mut found = rule(samples);
-        found.sort_by(|one, other| one.summary.cmp(&other.summary));
+        found.indirect_sort_by(|one, other| one.summary.cmp(&other.summary));
         found.dedup_by(|one, other| one.summary == other.summary);
         found.into_iter().take(FINDINGS_PER_RULE_MAX).map(move |finding| Finding { kind: kind.to_owned(), ..finding })
     };

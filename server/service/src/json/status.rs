@@ -1,6 +1,7 @@
 //! The status of a node and of its cluster in JSON.
 
 use drey_client::proto::{GroupStatus, Limit, StatusResponse, member::Role};
+use drey_core::internal::sorted::IndirectSort;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -161,7 +162,7 @@ pub fn cluster_view(status: &StatusResponse) -> ClusterView<'_> {
             shard: group.shard,
         })
         .collect();
-    groups.sort_by_key(|group| group.id);
+    groups.indirect_sort_by_key(|group| group.id);
     ClusterView {
         cluster: status.cluster_id(),
         seen_by: &status.name,

@@ -2,12 +2,12 @@
 //! see them.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drey_client::proto::{BusyClient, BusyKey, CallsRequest, CallsResponse};
 pub use drey_client::proto::{ServedCall, SlowCall};
 use drey_core::Error;
+use drey_core::internal::sorted::{IndirectSort, SortedMap};
 use drey_core::system::{Grant, Permission};
 use drey_io::calls::buckets::join_all;
 use drey_io::runtime;
@@ -128,7 +128,7 @@ async fn of_all(call: &Call, wanted: &Visible) -> Result<CallsResponse, Error> {
     };
     let answers = join_all(members.iter().map(|member| Box::pin(ask(&member.name)))).await;
     let mut all = CallsResponse::default();
-    let (mut keys, mut clients) = (BTreeMap::new(), BTreeMap::new());
+    let (mut keys, mut clients) = (SortedMap::new(), SortedMap::new());
     for (member, answer) in members.iter().zip(answers) {
         let Ok(answer) = answer else {
             all.missing.push(member.name.clone());
@@ -157,9 +157,9 @@ async fn of_all(call: &Call, wanted: &Visible) -> Result<CallsResponse, Error> {
 }
 
 fn ranked(mut found: CallsResponse, limit: usize) -> CallsResponse {
-    found.slowest.sort_by_key(|slow| Reverse(slowest::duration_us(slow)));
-    found.keys.sort_by(|one, other| other.calls_per_second.total_cmp(&one.calls_per_second));
-    found.clients.sort_by(|one, other| other.calls_per_second.total_cmp(&one.calls_per_second));
+    found.slowest.indirect_sort_by_key(|slow| Reverse(slowest::duration_us(slow)));
+    found.keys.indirect_sort_by(|one, other| other.calls_per_second.total_cmp(&one.calls_per_second));
+    found.clients.indirect_sort_by(|one, other| other.calls_per_second.total_cmp(&one.calls_per_second));
     found.slowest.truncate(limit);
     found.keys.truncate(limit);
     found.clients.truncate(limit);

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use drey_core::internal::sorted::IndirectSort;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
@@ -46,7 +47,7 @@ impl Levels {
     pub(super) fn filter(&self) -> Targets {
         // A later level replaces an earlier one for the same target.
         let mut targets: Vec<_> = self.0.iter().collect();
-        targets.sort_by_key(|(target, _)| target.len());
+        targets.indirect_sort_by_key(|(target, _)| target.len());
         let moved =
             targets.into_iter().filter(|(target, _)| target.starts_with("drey_server")).flat_map(|(target, level)| {
                 MOVED_TARGETS.iter().filter_map(move |(module, moved)| {

@@ -9,11 +9,11 @@ pub(crate) mod rpc_counts;
 mod sample;
 mod text;
 
-use std::collections::BTreeMap;
 use std::fmt;
 
 use drey_client::proto::Finding;
 use drey_core::Error;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, GroupStatus, LimitStatus, ReadMode};
 use drey_io::internal::PeerTraffic;
@@ -69,7 +69,7 @@ struct Snapshot {
     backup: Option<drey_backup::Status>,
     findings: Vec<Finding>,
     peer_traffic: PeerTraffic,
-    rpcs: BTreeMap<&'static str, rpc_counts::Totals>,
+    rpcs: SortedMap<&'static str, rpc_counts::Totals>,
 }
 
 impl Collector for Snapshot {

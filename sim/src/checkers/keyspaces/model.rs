@@ -1,9 +1,8 @@
 //! Runs a transaction on the states of a keyspace, as etcd describes it.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use drey_core::Version;
+use drey_core::internal::sorted::{IndirectSort, SortedMap};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::keyspace::{Event, Found, Query, SortField};
 use drey_core::operation::{
@@ -11,7 +10,7 @@ use drey_core::operation::{
     TransactionResult,
 };
 
-pub(super) type State = BTreeMap<Bytes, KeyValue>;
+pub(super) type State = SortedMap<Bytes, KeyValue>;
 
 /// A part of the results of a transaction, in the order in which it runs.
 #[derive(Debug, PartialEq, Eq)]
@@ -186,7 +185,7 @@ impl Run<'_> {
         entries.retain(|found| {
             !query.count_only && query.created.contains(&found.created) && query.versions.contains(&found.entry.version)
         });
-        entries.sort_by(|one, other| {
+        entries.indirect_sort_by(|one, other| {
             let order = match query.sort {
                 Some(SortField::Version) => one.entry.version.cmp(&other.entry.version),
                 Some(SortField::Value) => one.entry.value.cmp(&other.entry.value),

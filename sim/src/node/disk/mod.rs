@@ -10,9 +10,9 @@
 
 mod segment;
 
-use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use drey_core::internal::sorted::SortedMap;
 use drey_core::log::{BLOCK_BYTES, LogConfig, SegmentId};
 use drey_core::recovery::lost_store::Positions;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -42,10 +42,10 @@ pub struct Disk {
     rng: Rng,
     /// Whether it reports syncs as done without doing them.
     ignores_syncs: bool,
-    segments: BTreeMap<SegmentId, Segment>,
-    in_flight: BTreeMap<DiskOp, InFlight>,
+    segments: SortedMap<SegmentId, Segment>,
+    in_flight: SortedMap<DiskOp, InFlight>,
     /// Deleted segments that may reappear.
-    deleted: BTreeMap<SegmentId, Segment>,
+    deleted: SortedMap<SegmentId, Segment>,
     recycled: Vec<Segment>,
     ops: u64,
     synced_hash: u64,
@@ -60,9 +60,9 @@ impl Disk {
         Disk {
             rng,
             ignores_syncs,
-            segments: BTreeMap::new(),
-            in_flight: BTreeMap::new(),
-            deleted: BTreeMap::new(),
+            segments: SortedMap::new(),
+            in_flight: SortedMap::new(),
+            deleted: SortedMap::new(),
             recycled: Vec::new(),
             ops: 0,
             synced_hash: 0,
@@ -74,7 +74,7 @@ impl Disk {
     /// Returns a copy of everything that is durable.
     pub fn copy(&self) -> Disk {
         let copied =
-            |(segment, file): (&SegmentId, &Segment)| (*segment, Segment { cached: BTreeMap::new(), ..file.clone() });
+            |(segment, file): (&SegmentId, &Segment)| (*segment, Segment { cached: SortedMap::new(), ..file.clone() });
         Disk {
             segments: self.segments.iter().map(copied).collect(),
             synced_hash: self.synced_hash,
@@ -286,8 +286,8 @@ impl Disk {
         let attested = self
             .segments
             .iter_mut()
-            .rev()
-            .find(|(segment, file)| segment.shard == shard && file.attested_end > BLOCK_BYTES as u64);
+            .filter(|(segment, file)| segment.shard == shard && file.attested_end > BLOCK_BYTES as u64)
+            .last();
         let Some((_, file)) = attested else { return false };
         let bit = 8 * (file.attested_end - BLOCK_BYTES as u64) + number % (8 * SECTOR_BYTES as u64 / 4);
         // A disk that ignores syncs has no durable bytes.

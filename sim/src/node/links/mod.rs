@@ -13,10 +13,10 @@ mod handshake_cache;
 mod peer;
 mod refusals;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
+use drey_core::internal::sorted::SortedMap;
 use drey_core::system::Members;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::{FORMAT_OLDEST, FORMAT_WITH_MOVES};
@@ -86,7 +86,7 @@ pub struct Links {
     start: u64,
     /// The members, once the state of the system group has named them.
     members: Option<Arc<Members>>,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: SortedMap<NodeId, Peer>,
     handshakes: HandshakeCache,
     /// The addresses of the other nodes when this process started, as the operator configured them.
     configured_addresses: Vec<String>,
@@ -132,7 +132,7 @@ impl Links {
             own,
             start,
             members: None,
-            peers: BTreeMap::new(),
+            peers: SortedMap::new(),
             handshakes: HandshakeCache::default(),
             configured_addresses,
             added: 0,
@@ -183,7 +183,7 @@ impl Links {
             hellos: Vec::new(),
             start: 0,
             notices: Vec::new(),
-            readers: BTreeMap::new(),
+            readers: SortedMap::new(),
             out: (0..shards).map(|_| Outbox::bounded(bytes_max)).collect(),
             last: vec![None; shards as usize],
         });

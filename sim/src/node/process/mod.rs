@@ -15,10 +15,11 @@ mod storage_threads;
 mod tasks;
 
 use std::cell::RefCell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use drey_core::config::{Config, LiveSettings};
+use drey_core::internal::sorted::SortedMap;
 use drey_core::internal::{self, Output, StorageDone, turn};
 use drey_core::log::SegmentId;
 use drey_core::placement::shard_of;
@@ -102,7 +103,7 @@ pub struct Process {
     pending: Pending,
     tasks: tasks::Tasks,
     /// Requests of clients that are not answered, with their deadlines.
-    unanswered: BTreeMap<RequestId, u64>,
+    unanswered: SortedMap<RequestId, u64>,
     /// Requests that all shards answer together.
     joining_shared_ms: u64,
     statuses: Vec<StatusRequest>,
@@ -129,7 +130,7 @@ pub struct Process {
     space: DiskSpace,
     outputs: Vec<Output>,
     /// The last hash of each group's state, and the store's number of batches at that time.
-    hashes: RefCell<BTreeMap<GroupId, (u64, u64)>>,
+    hashes: RefCell<SortedMap<GroupId, (u64, u64)>>,
     /// By group.
     pub(crate) backup: crate::backups::Memory,
 }
@@ -180,7 +181,7 @@ impl Process {
             links,
             pending: Pending::default(),
             tasks: tasks::Tasks::new(plan, host),
-            unanswered: BTreeMap::new(),
+            unanswered: SortedMap::new(),
             joining_shared_ms: 0,
             statuses: Vec::new(),
             submitted: 0,

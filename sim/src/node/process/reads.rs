@@ -1,12 +1,12 @@
 //! Runs the reads of a shard as a real node does: beside its storage jobs, out of order, and on
 //! views that are older than the state of the store.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::executor::Round;
 use drey_core::internal::ChunkStart;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::internal::{
     CopyWarning, Effects, Envelope, Output, SpoolJob, StorageDone, StorageJob, StorageRequest, TicketedRead,
 };
@@ -29,9 +29,9 @@ pub(super) struct Reads {
     /// The published view. There is none before the first read.
     view: Option<Arc<StateView>>,
     /// The applied indexes that the shard was told.
-    applied: BTreeMap<GroupId, LogIndex>,
+    applied: SortedMap<GroupId, LogIndex>,
     /// The work of the pool, by the time at which it ends.
-    pool: BTreeMap<(u64, u64), PoolWork>,
+    pool: SortedMap<(u64, u64), PoolWork>,
     count: u64,
 }
 
@@ -139,7 +139,7 @@ impl Effects for KeepingReads<'_, '_> {
 
 impl Reads {
     pub(super) fn new(reader: Reader) -> Reads {
-        Reads { reader, view: None, applied: BTreeMap::new(), pool: BTreeMap::new(), count: 0 }
+        Reads { reader, view: None, applied: SortedMap::new(), pool: SortedMap::new(), count: 0 }
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -1,8 +1,7 @@
 //! The spool of a shard. Its jobs end out of order, and sometimes fail. It goes with the process.
 
-use std::collections::BTreeMap;
-
 use drey_core::Ticket;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::internal::{SpoolBlock, SpoolDone, SpoolJob};
 
 use super::Process;
@@ -16,9 +15,9 @@ const FAILS_PER_MILLE: u32 = 10;
 
 #[derive(Default)]
 pub(super) struct Spool {
-    blocks: BTreeMap<Ticket, Vec<u8>>,
+    blocks: SortedMap<Ticket, Vec<u8>>,
     /// The jobs, by the time at which they end.
-    jobs: BTreeMap<(u64, u64), SpoolJob>,
+    jobs: SortedMap<(u64, u64), SpoolJob>,
     count: u64,
 }
 

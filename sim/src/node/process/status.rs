@@ -1,5 +1,6 @@
 //! Requests that concern the whole node. Each shard answers for its groups, as in the real server.
 
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::operation::{Operation, Reply, Request, ShardStatus};
 use drey_core::{Error, RequestId};
 
@@ -66,7 +67,7 @@ impl Process {
         }
         if asked.parts.is_empty() {
             let StatusRequest { id, mut status, .. } = self.statuses.remove(at);
-            status.groups.sort_unstable_by_key(|group| group.group);
+            status.groups.indirect_sort_by_key(|group| group.group);
             self.answer(id, Ok(Reply::Status(status)), shared);
         }
     }

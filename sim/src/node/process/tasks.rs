@@ -1,12 +1,12 @@
 //! Runs the tasks of a process, as the Redis interface of a real node does. A task adds a number to
 //! a counter, and replies with the sum, unless it is one of [`programs`].
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use bytes::{Buf, Bytes};
 use drey_core::executor::overlay::Unread;
 use drey_core::executor::{FinishedRound, Interpreter, Outcome, Overlay, Round, Task};
+use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Operation, Owner, Reply, Request, Write, WriteId};
@@ -41,21 +41,21 @@ pub(super) struct Tasks {
     /// The results of rounds, with their times and their shards.
     finished: Vec<(u64, usize, FinishedRound)>,
     /// The requests that must not end with an unknown outcome.
-    repeated: BTreeMap<RequestId, GroupId>,
+    repeated: SortedMap<RequestId, GroupId>,
     /// The different sums that each task has found at this leader.
-    found: BTreeMap<u64, Vec<u64>>,
+    found: SortedMap<u64, Vec<u64>>,
     /// That of the running round, if it is at a leader.
     term: Option<Term>,
     starved: Option<u64>,
     /// The lists of latest tasks with which the running round began, by counter.
-    committed_lists: BTreeMap<Key, Bytes>,
-    waiting_writes: BTreeMap<RequestId, WaitingWrite>,
+    committed_lists: SortedMap<Key, Bytes>,
+    waiting_writes: SortedMap<RequestId, WaitingWrite>,
     /// By the terms of their executors.
-    blocked: BTreeMap<Option<Term>, Blocked>,
+    blocked: SortedMap<Option<Term>, Blocked>,
     collections: collections::tasks::Interpreter,
     witnesses: witnesses::Interpreter,
     /// The requests for tasks and repeated writes that have no answer yet.
-    calls: BTreeSet<RequestId>,
+    calls: SortedSet<RequestId>,
 }
 
 /// A plain increment that has arrived at its leader.
@@ -64,7 +64,7 @@ struct WaitingWrite {
     group: GroupId,
     term: Term,
     /// The lists of latest tasks that its counter has had since then.
-    lists: BTreeSet<Bytes>,
+    lists: SortedSet<Bytes>,
 }
 
 impl Tasks {
@@ -83,10 +83,10 @@ impl Tasks {
             starved,
             committed_lists,
             waiting_writes,
-            blocked: BTreeMap::new(),
+            blocked: SortedMap::new(),
             collections: collections::tasks::Interpreter::new(plan.seed),
             witnesses: witnesses::Interpreter::new(plan.seed),
-            calls: BTreeSet::new(),
+            calls: SortedSet::new(),
         }
     }
 
@@ -184,7 +184,7 @@ impl Process {
             && running.shard.led_groups().any(|led| led == group)
             && let Some(status) = running.shard.group_status(group)
         {
-            waiting = Some((id, WaitingWrite { key: key.clone(), group, term: status.term, lists: BTreeSet::new() }));
+            waiting = Some((id, WaitingWrite { key: key.clone(), group, term: status.term, lists: SortedSet::new() }));
         }
         let mut request = internal::Request::from(request);
         // The watchers of a real node use this read, which has no released form. No reply is too large for these.

@@ -7,9 +7,8 @@
 
 pub mod object;
 
-use std::collections::BTreeMap;
-
 use drey_core::GroupId;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Operation, Reply};
 use drey_core::placement::group_of;
@@ -49,9 +48,9 @@ pub struct Keyspace {
     pub objects: Vec<Object>,
     values: ValueId,
     /// The last value that was read from each key, for conditions that may hold.
-    seen: BTreeMap<(ObjectId, Slot), Found>,
+    seen: SortedMap<(ObjectId, Slot), Found>,
     /// The version that created each object's bucket, as far as it is known.
-    seen_buckets: BTreeMap<ObjectId, u64>,
+    seen_buckets: SortedMap<ObjectId, u64>,
 }
 
 impl Keyspace {
@@ -70,8 +69,8 @@ impl Keyspace {
             buckets,
             objects: Vec::new(),
             values: 0,
-            seen: BTreeMap::new(),
-            seen_buckets: BTreeMap::new(),
+            seen: SortedMap::new(),
+            seen_buckets: SortedMap::new(),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use drey_core::Version;
+use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::keyspace::{Query, SortField};
 use drey_core::operation::{BatchOp, Comparison, Condition, Operand, RangeRead, Relation, Transaction, TransactionOp};
@@ -38,7 +39,7 @@ impl Leases {
 
     pub(super) fn range(&mut self, of_one_key: u32) -> KeyRange {
         let mut bounds = [(); 2].map(|()| self.key().as_bytes().clone());
-        bounds.sort();
+        bounds.indirect_sort();
         let [low, high] = bounds;
         match self.rng.chance(of_one_key) || low == high {
             true => KeyRange::of_key(high),

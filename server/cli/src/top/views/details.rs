@@ -1,6 +1,7 @@
 //! The details of one node, group, bucket, log line or call.
 
 use drey_client::proto::{Limit, ServedCall, tail_item::Item};
+use drey_core::internal::sorted::IndirectSort;
 use drey_service::text::duration::format as format_duration;
 use drey_service::text::numbers::{format_bytes, format_count};
 use ratatui_core::style::Style;
@@ -140,7 +141,7 @@ fn group(cluster: &Cluster, id: u32) -> Vec<Line<'static>> {
     };
     lines.push(Line::styled("What the members have on disk", TITLE));
     let mut lags: Vec<(u64, u64)> = groups::lags(at_leader).collect();
-    lags.sort_unstable();
+    lags.indirect_sort();
     lines.extend(lags.into_iter().map(|(member, lag)| {
         let words = if lag == 0 { "everything".to_owned() } else { format!("all but {} entries", format_count(lag)) };
         fact(&cluster.name_of(member), words)

@@ -3,12 +3,12 @@
 //! A list gets its former order only if the latest pop is undone first. A stall ends many connections at
 //! once, on all threads. So a node gathers their commands in one backlog for each bucket.
 
-use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::executor::Task;
+use drey_core::internal::sorted::SortedMap;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::{Error, NodeId};
@@ -28,7 +28,7 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// A program takes no further command once it has this size.
 const PROGRAM_BYTES_MAX: usize = 128 << 10;
 
-static BACKLOGS: Mutex<BTreeMap<Destination, Backlog>> = Mutex::new(BTreeMap::new());
+static BACKLOGS: Mutex<SortedMap<Destination, Backlog>> = Mutex::new(SortedMap::new());
 
 /// A process can have several nodes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -177,6 +177,6 @@ fn memory_of(line: &Line) -> usize {
     size_of::<Line>() + line.encoded_len() + line.arguments.len() * size_of::<Bytes>()
 }
 
-fn backlogs() -> MutexGuard<'static, BTreeMap<Destination, Backlog>> {
+fn backlogs() -> MutexGuard<'static, SortedMap<Destination, Backlog>> {
     BACKLOGS.lock().unwrap_or_else(PoisonError::into_inner)
 }

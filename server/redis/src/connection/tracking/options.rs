@@ -1,6 +1,7 @@
 //! The options of `CLIENT TRACKING`.
 
 use bytes::Bytes;
+use drey_core::internal::sorted::IndirectSort;
 
 use crate::commands::{integer, is};
 use crate::refusal::{Refusal, repeat};
@@ -76,7 +77,7 @@ impl Options {
             self.prefixes.push(Bytes::new());
         }
         self.prefixes.extend(present.into_iter().flat_map(|present| present.prefixes.clone()));
-        self.prefixes.sort_unstable();
+        self.prefixes.indirect_sort();
         self.prefixes.dedup();
         if self.prefixes.len() > PREFIXES_MAX || self.prefixes.iter().map(Bytes::len).sum::<usize>() > PREFIX_BYTES_MAX
         {

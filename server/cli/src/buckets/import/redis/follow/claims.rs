@@ -1,11 +1,11 @@
 //! The buckets that an import follows into. Each must be empty, or have an unfinished import of the same source.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 
 use drey_client::proto::replicate_request::Step;
 use drey_client::proto::{BucketImport, ReplicateRequest};
 use drey_client::{Client, Code, Error, Scan};
+use drey_core::internal::sorted::{SortedMap, SortedSet};
 
 use super::marks::{MARK, Mark};
 use super::progress::Progress;
@@ -26,7 +26,7 @@ pub(super) struct Claims<'a> {
     pub databases: Databases,
     source: String,
     /// By the numbers of their databases.
-    pub targets: BTreeMap<u32, Target>,
+    pub targets: SortedMap<u32, Target>,
 }
 
 /// What an earlier import of the same source has left in a bucket.
@@ -44,7 +44,7 @@ pub(super) fn cannot_import(context: &Context, name: &str, error: &Error) -> Fai
 impl<'a> Claims<'a> {
     pub(super) fn new(context: &'a Context, databases: Databases, source: String) -> Claims<'a> {
         let client = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN));
-        Claims { context, client, databases, source, targets: BTreeMap::new() }
+        Claims { context, client, databases, source, targets: SortedMap::new() }
     }
 
     pub(super) fn names(&self) -> Vec<(u32, String)> {
@@ -86,7 +86,8 @@ impl<'a> Claims<'a> {
         let is_complete =
             |bucket: &Unfinished| progress(bucket).is_some() || bucket.mark.as_ref().is_some_and(|it| it.is_complete);
         // The other databases had no keys when that copy was made.
-        let copied: BTreeSet<u32> = found.iter().filter_map(progress).flat_map(|progress| progress.databases).collect();
+        let copied: SortedSet<u32> =
+            found.iter().filter_map(progress).flat_map(|progress| progress.databases).collect();
         let mut needed = found.iter().filter(|bucket| bucket.mark.is_some() || copied.contains(&bucket.number));
         if !found.iter().any(is_complete) || !needed.all(is_complete) {
             return Ok(Vec::new());
