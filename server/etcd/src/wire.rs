@@ -99,6 +99,7 @@ pub(crate) fn decode_all<Q: Request>(format: Format, parts: Messages<Bytes>) -> 
     }
 }
 
+#[inline(never)] // It has several callers, and each would get a copy of the decoder.
 fn from_protobuf<Q: Request>(message: Decodable) -> Served<Q> {
     let bytes = message.into_bytes();
     // Also a small one can be nested too deeply for the decoder.

@@ -72,6 +72,7 @@ pub(crate) fn count_fields(bytes: &[u8]) -> Result<usize, Refusal> {
 }
 
 /// Decodes a message without its prefix.
+#[inline(never)] // It has several callers, and each would get a copy of the decoder.
 pub(crate) fn decode<M: Message + Default>(message: Decodable) -> Result<M, Refusal> {
     M::decode(message.into_bytes()).map_err(|error| Refusal::malformed(format!("cannot decode the request: {error}")))
 }
@@ -283,6 +284,7 @@ fn more_than_one() -> Refusal {
 }
 
 /// Encodes a message with its prefix into one buffer.
+#[inline(never)] // It has several callers, and each would get a copy of the encoder.
 pub(crate) fn frame<M: Message>(message: &M) -> Result<Bytes, Refusal> {
     let length = message.encoded_len();
     if length > ANSWER_BYTES_MAX {

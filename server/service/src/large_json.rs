@@ -9,6 +9,7 @@ use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
 use drey_io::{mailbox, runtime};
+use futures_lite::future::Boxed;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::budgets::USUAL_BYTES_MAX;
@@ -40,32 +41,46 @@ pub async fn process_any<T: Send + 'static>(data_bytes: usize, work: impl FnOnce
     if data_bytes <= USUAL_BYTES_MAX {
         return process(data_bytes, work).await;
     }
-    let permit = THREAD.with(Arc::clone).acquire_owned().await;
-    on_own_thread(move || {
-        // The thread keeps it, also if its call is cancelled.
-        let _permit = permit;
-        work()
-    })
-    .await
+    result_of(run_on_thread(erase(work), Some(THREAD.with(Arc::clone))).await)
 }
 
 /// Runs work on an oversized request or reply. If no thread can be started, it runs here: the write may
 /// have been applied already.
 #[doc(hidden)]
 pub async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    // All types share one copy of the code that starts the thread.
-    type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
-    async fn run(work: Work) -> Box<dyn Any + Send> {
+    result_of(run_on_thread(erase(work), None).await)
+}
+
+/// Work with any type of result, so that all types share the code that starts a thread.
+type Work = Box<dyn FnOnce() -> Box<dyn Any + Send> + Send>;
+
+fn erase<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Work {
+    Box::new(|| Box::new(work()))
+}
+
+fn result_of<T: 'static>(result: Box<dyn Any + Send>) -> T {
+    *result.downcast().expect("the work returns this type")
+}
+
+/// Runs work on a new thread, which holds a permit of `threads` even if its call is cancelled.
+fn run_on_thread(work: Work, threads: Option<Arc<Semaphore>>) -> Boxed<Box<dyn Any + Send>> {
+    Box::pin(async move {
+        let permit = match threads {
+            Some(threads) => threads.acquire_owned().await.ok(),
+            None => None,
+        };
         let (to_thread, works) = mpsc::channel::<Work>();
         let (sender, done) = mailbox::reply();
-        let serve = move || drop(works.recv().map(|work| sender.send(work())));
+        let serve = move || {
+            let _permit = permit;
+            drop(works.recv().map(|work| sender.send(work())));
+        };
         drop(std::thread::Builder::new().name("drey-codec".to_owned()).spawn(serve));
         match to_thread.send(work) {
             Ok(()) => done.await.expect("the thread does not panic"),
             Err(mpsc::SendError(work)) => work(),
         }
-    }
-    *run(Box::new(|| Box::new(work()))).await.downcast().expect("the work returns this type")
+    })
 }
 
 /// Returns the most objects and lists that a text can have, if they can matter.
