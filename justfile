@@ -8,6 +8,10 @@ check:
 test:
     cargo test --workspace
 
+# Generates the Rust code of the .proto files.
+generate:
+    cargo run -p drey-proto-generator --features compiler
+
 # Searches for failing seeds: just sim 1000
 sim seeds="200":
     cargo run --release -p drey-sim -- explore --seeds {{seeds}}

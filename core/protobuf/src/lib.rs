@@ -6,7 +6,7 @@
 
 use std::{error, fmt};
 
-/// Encodes and decodes a message. `protobuf-build` generates the implementations.
+/// Encodes and decodes a message. `server/proto/generator` writes the implementations.
 pub trait Message {
     /// Returns the size of the encoding, in bytes.
     fn compute_size(&self) -> u32;

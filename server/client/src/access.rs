@@ -7,7 +7,6 @@ use crate::proto::{
     DeleteRoleRequest, ImportUserRequest, ImportUserResponse, ListRolesRequest, ListTokensRequest, ListTokensResponse,
     RevokeCertificateRequest, Role, RotateTokenRequest, SetRoleRequest, Token, UpdateBucketRequest, UpdateTokenRequest,
 };
-use crate::transport::Stubs;
 use crate::{Client, Error, proto};
 
 impl Client {
@@ -16,8 +15,7 @@ impl Client {
     /// # Errors
     /// [`Code::NotFound`] for an unknown name, role or grant. Otherwise as [`Client::create_token`].
     pub async fn update_token(&self, request: UpdateTokenRequest) -> Result<Token, Error> {
-        let send = |mut stubs: Stubs, request| async move { stubs.cluster.update_token(request).await };
-        self.call(Kind::Write, None, request, send).await
+        self.call(Kind::Write, None, request).await
     }
 
     /// Adds a secret to an identity and returns its token, or ends the older secrets.
@@ -25,8 +23,7 @@ impl Client {
     /// # Errors
     /// [`Code::NotFound`] for an unknown name. Otherwise as [`Client::create_token`].
     pub async fn rotate_token(&self, request: RotateTokenRequest) -> Result<Option<String>, Error> {
-        let send = |mut stubs: Stubs, request| async move { stubs.cluster.rotate_token(request).await };
-        self.call(Kind::Write, None, request, send).await.map(|response| response.token)
+        self.call(Kind::Write, None, request).await.map(|response| response.token)
     }
 
     /// Refuses one client certificate, or accepts it again. Returns whether that is a change.
@@ -34,8 +31,7 @@ impl Client {
     /// # Errors
     /// As [`Client::create_token`].
     pub async fn revoke_certificate(&self, request: RevokeCertificateRequest) -> Result<bool, Error> {
-        let send = |mut stubs: Stubs, request| async move { stubs.cluster.revoke_certificate(request).await };
-        self.call(Kind::RepeatableWrite, None, request, send).await.map(|response| response.changed)
+        self.call(Kind::RepeatableWrite, None, request).await.map(|response| response.changed)
     }
 
     /// Lists the identities together with the revoked certificates.
@@ -43,8 +39,7 @@ impl Client {
     /// # Errors
     /// As [`Client::list_tokens`].
     pub async fn list_access(&self) -> Result<ListTokensResponse, Error> {
-        let send = |mut stubs: Stubs, request| async move { stubs.cluster.list_tokens(request).await };
-        self.call(Kind::LocalRead, None, ListTokensRequest {}, send).await
+        self.call(Kind::LocalRead, None, ListTokensRequest {}).await
     }
 
     /// Adds a user of etcd or Redis, unless its name is taken.
@@ -52,8 +47,7 @@ impl Client {
     /// # Errors
     /// [`Code::InvalidArgument`] for a rule that drey cannot enforce. Otherwise as [`Client::create_token`].
     pub async fn import_user(&self, request: ImportUserRequest) -> Result<ImportUserResponse, Error> {
-        let send = |mut stubs: Stubs, request| async move { stubs.cluster.import_user(request).await };
-        self.call(Kind::RepeatableWrite, None, request, send).await
+        self.call(Kind::RepeatableWrite, None, request).await
     }
 
     /// Creates or changes a role.
@@ -61,8 +55,7 @@ impl Client {
     /// # Errors
     /// [`Code::NotFound`] for an unknown role or grant. Otherwise as [`Client::create_token`].
     pub async fn set_role(&self, request: SetRoleRequest) -> Result<Role, Error> {
-        let send = |mut stubs: Stubs, request| async move { stubs.cluster.set_role(request).await };
-        self.call(Kind::Write, None, request, send).await
+        self.call(Kind::Write, None, request).await
     }
 
     /// Lists all roles.
@@ -70,8 +63,7 @@ impl Client {
     /// # Errors
     /// As [`Client::list_tokens`].
     pub async fn list_roles(&self) -> Result<Vec<Role>, Error> {
-        let send = |mut stubs: Stubs, request| async move { stubs.cluster.list_roles(request).await };
-        self.call(Kind::LocalRead, None, ListRolesRequest {}, send).await.map(|response| response.roles)
+        self.call(Kind::LocalRead, None, ListRolesRequest {}).await.map(|response| response.roles)
     }
 
     /// Deletes a role, and takes it from all identities. Returns whether it existed.
@@ -79,8 +71,7 @@ impl Client {
     /// # Errors
     /// As [`Client::create_token`].
     pub async fn delete_role(&self, name: &str) -> Result<bool, Error> {
-        let send = |mut stubs: Stubs, request| async move { stubs.cluster.delete_role(request).await };
-        self.call(Kind::RepeatableWrite, None, DeleteRoleRequest { name: name.to_owned() }, send)
+        self.call(Kind::RepeatableWrite, None, DeleteRoleRequest { name: name.to_owned() })
             .await
             .map(|response| response.existed)
     }
@@ -91,7 +82,6 @@ impl Client {
     /// [`Code::Refused`] while a member runs a version without this call, and the errors of every write.
     pub async fn update_bucket(&self, request: UpdateBucketRequest) -> Result<proto::Bucket, Error> {
         let name = request.name.clone();
-        let send = |mut stubs: Stubs, request| async move { stubs.buckets.update(request).await };
-        self.call(Kind::Write, Some(&name), request, send).await
+        self.call(Kind::Write, Some(&name), request).await
     }
 }

@@ -110,8 +110,7 @@ impl Client {
     /// # Errors
     /// [`Code::PermissionDenied`], and the errors of every read (see [`Client`]).
     pub async fn list_snapshots(&self) -> Result<Vec<SnapshotInfo>, Error> {
-        let list = |mut stubs: transport::Stubs, request| async move { stubs.cluster.list_snapshots(request).await };
-        self.call(Kind::LocalRead, None, ListSnapshotsRequest {}, list).await.map(|response| response.snapshots)
+        self.call(Kind::LocalRead, None, ListSnapshotsRequest {}).await.map(|response| response.snapshots)
     }
 
     /// Restores buckets from a snapshot of the node that serves the call.
@@ -134,8 +133,7 @@ impl Client {
     /// [`Client`]).
     pub async fn delete_snapshot(&self, id: &str) -> Result<(), Error> {
         let request = DeleteSnapshotRequest { id: id.to_owned() };
-        let delete = |mut stubs: transport::Stubs, request| async move { stubs.cluster.delete_snapshot(request).await };
-        self.call(Kind::Write, None, request, delete).await.map(drop)
+        self.call(Kind::Write, None, request).await.map(drop)
     }
 
     /// Has the cluster back itself up continuously, or ends that.
@@ -144,26 +142,22 @@ impl Client {
     /// [`Code::Refused`] if a member cannot use the place, [`Code::PermissionDenied`], and the errors of every
     /// write (see [`Client`]).
     pub async fn set_backup(&self, request: SetBackupRequest) -> Result<SetBackupResponse, Error> {
-        let set = |mut stubs: Stubs, request| async move { stubs.cluster.set_backup(request).await };
-        self.with_timeout(self.timeout().max(2 * CHECK_TIMEOUT)).call(Kind::Write, None, request, set).await
+        self.with_timeout(self.timeout().max(2 * CHECK_TIMEOUT)).call(Kind::Write, None, request).await
     }
 
     #[doc(hidden)]
     pub async fn flush_backup(&self) -> Result<bool, Error> {
-        let flush = |mut stubs: Stubs, request| async move { stubs.cluster.flush_backup(request).await };
-        Ok(self.with_timeout(CHECK_TIMEOUT).call(Kind::Write, None, FlushBackupRequest {}, flush).await?.is_complete)
+        Ok(self.with_timeout(CHECK_TIMEOUT).call(Kind::Write, None, FlushBackupRequest {}).await?.is_complete)
     }
 
     #[doc(hidden)]
     pub async fn record_verification(&self, request: RecordVerificationRequest) -> Result<(), Error> {
-        let record = |mut stubs: Stubs, request| async move { stubs.cluster.record_verification(request).await };
-        self.call(Kind::Write, None, request, record).await.map(drop)
+        self.call(Kind::Write, None, request).await.map(drop)
     }
 
     #[doc(hidden)]
     pub async fn check_backup_place(&self, request: CheckBackupPlaceRequest) -> Result<(), Error> {
-        let check = |mut stubs: Stubs, request| async move { stubs.cluster.check_backup_place(request).await };
-        self.with_timeout(CHECK_TIMEOUT).call(Kind::Write, None, request, check).await.map(drop)
+        self.with_timeout(CHECK_TIMEOUT).call(Kind::Write, None, request).await.map(drop)
     }
 
     /// Makes a call whose duration depends on the size of the data. After an error, it is repeated
@@ -201,8 +195,7 @@ impl Bucket {
     /// [`Code::Refused`] while a member runs a version without protection; otherwise as [`Bucket::put`].
     pub async fn protect(&self, is_protected: bool) -> Result<bool, Error> {
         let request = ProtectRequest { bucket: self.name().to_owned(), lift: !is_protected };
-        let protect = |mut stubs: Stubs, request| async move { stubs.buckets.protect(request).await };
-        Ok(self.client().call(Kind::Write, Some(self.name()), request, protect).await?.changed)
+        Ok(self.client().call(Kind::Write, Some(self.name()), request).await?.changed)
     }
 }
 

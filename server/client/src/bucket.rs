@@ -10,7 +10,6 @@ use crate::proto::{
     LoadRequest, PutRequest, PutResponse, ReadMode, ReplicateRequest, ReplicateResponse, TxnRequest, TxnResponse,
 };
 use crate::sessions::has_request_id;
-use crate::transport::Stubs;
 use crate::{Batch, Client, Code, Error, Scan, ScanStream, Txn};
 use bytes::Bytes;
 use std::time::Duration;
@@ -58,7 +57,7 @@ impl Bucket {
     /// As [`Bucket::get`].
     pub async fn get_with(&self, key: impl Into<Bytes>, read: ReadMode) -> Result<Option<Entry>, Error> {
         let request = GetRequest { bucket: self.name.clone(), key: key.into(), read: read.into(), at_version: None };
-        let response = self.client.call(kind_of(read), Some(&self.name), request, Stubs::get).await?;
+        let response = self.client.call(kind_of(read), Some(&self.name), request).await?;
         Ok(response.entry)
     }
 
@@ -72,8 +71,7 @@ impl Bucket {
     }
 
     pub(crate) async fn get_many_with(&self, request: GetManyRequest) -> Result<GetManyResponse, Error> {
-        let call = |mut stubs: Stubs, request| async move { stubs.kv.get_many(request).await };
-        self.client.call(kind_of(request.read()), Some(&self.name), request, call).await
+        self.client.call(kind_of(request.read()), Some(&self.name), request).await
     }
 
     /// Writes a key with its value. Returns the version of the write.
@@ -127,7 +125,7 @@ impl Bucket {
     /// As [`Bucket::put_with_ttl`].
     pub async fn expire_with(&self, mut request: ExpireRequest) -> Result<ExpireResponse, Error> {
         request.bucket.clone_from(&self.name);
-        self.client.write(&self.name, request, |mut stubs, request| async move { stubs.kv.expire(request).await }).await
+        self.client.write(&self.name, request).await
     }
 
     /// Writes a key if the condition is met. `applied` in the response says whether it was.
@@ -150,7 +148,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn put_with(&self, mut request: PutRequest) -> Result<PutResponse, Error> {
         request.bucket.clone_from(&self.name);
-        self.client.write(&self.name, request, Stubs::put).await
+        self.client.write(&self.name, request).await
     }
 
     /// Deletes a key. Returns false if the key did not exist.
@@ -177,7 +175,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn delete_with(&self, mut request: DeleteRequest) -> Result<DeleteResponse, Error> {
         request.bucket.clone_from(&self.name);
-        self.client.write(&self.name, request, Stubs::delete).await
+        self.client.write(&self.name, request).await
     }
 
     /// Deletes all keys of a range, or none. Returns their number. A range can have at most 250,000
@@ -226,8 +224,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn delete_range_with(&self, mut request: DeleteRangeRequest) -> Result<DeleteRangeResponse, Error> {
         request.bucket.clone_from(&self.name);
-        let call = |mut stubs: Stubs, request| async move { stubs.kv.delete_range(request).await };
-        self.client.write(&self.name, request, call).await
+        self.client.write(&self.name, request).await
     }
 
     /// Applies all operations of a batch in order, or none of them.
@@ -236,7 +233,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn batch(&self, batch: Batch) -> Result<BatchResponse, Error> {
         let request = BatchRequest { bucket: self.name.clone(), ops: batch.ops, id: None };
-        self.client.write(&self.name, request, Stubs::batch).await
+        self.client.write(&self.name, request).await
     }
 
     /// Builds collections from the parts of a scan with [`Scan::elements`], in order. Returns the version of
@@ -246,8 +243,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn load(&self, parts: Vec<CollectionPart>) -> Result<u64, Error> {
         let request = LoadRequest { bucket: self.name.clone(), parts, id: None };
-        let call = |mut stubs: Stubs, request| async move { stubs.kv.load(request).await };
-        self.client.write(&self.name, request, call).await.map(|response| response.version)
+        self.client.write(&self.name, request).await.map(|response| response.version)
     }
 
     /// Evaluates the comparisons of a transaction, then applies one of its two batches, atomically.
@@ -256,7 +252,7 @@ impl Bucket {
     /// As [`Bucket::put`].
     pub async fn txn(&self, txn: Txn) -> Result<TxnResponse, Error> {
         let request = TxnRequest { bucket: self.name.clone(), ..txn.request };
-        self.client.write(&self.name, request, Stubs::txn).await
+        self.client.write(&self.name, request).await
     }
 
     /// Adds `by` to a value that is a decimal number, and returns the sum. A missing key counts as
@@ -343,6 +339,5 @@ pub(crate) fn kind_of(read: ReadMode) -> Kind {
 /// As [`Bucket::put`]. Commands are also refused if an earlier attempt has applied them.
 pub async fn replicate(bucket: &Bucket, request: ReplicateRequest) -> Result<ReplicateResponse, Error> {
     let request = ReplicateRequest { bucket: bucket.name.clone(), ..request };
-    let call = |mut stubs: Stubs, request| async move { stubs.buckets.replicate(request).await };
-    bucket.client.write(&bucket.name, request, call).await
+    bucket.client.write(&bucket.name, request).await
 }

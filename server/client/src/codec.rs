@@ -47,19 +47,20 @@ impl<Request, Reply: Message + Default + 'static> Decoder for Codec<Request, Rep
     type Error = Status;
 
     fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Result<Option<Reply>, Status> {
-        let is_page = [TypeId::of::<ScanChunk>(), TypeId::of::<KeyHistoryResponse>()].contains(&TypeId::of::<Reply>());
-        let steps_max = if is_page { PAGE_STEPS_MAX } else { STEPS_MAX };
-        // Each step takes a byte or more.
-        if message.remaining() < steps_max {
-            return Reply::decode(message).map(Some).map_err(|error| Status::internal(error.to_string()));
-        }
-        let mut counted = Counted { bytes: message.copy_to_bytes(message.remaining()), steps_left: steps_max };
-        let reply = Reply::decode(&mut counted);
-        if counted.steps_left == 0 {
-            return Err(Status::internal("the reply has more fields than any node sends"));
-        }
-        reply.map(Some).map_err(|error| Status::internal(error.to_string()))
+        decode(message).map(Some)
     }
+}
+
+/// Decodes a reply, unless it has too many fields.
+pub(crate) fn decode<Reply: Message + Default + 'static>(message: &mut DecodeBuf<'_>) -> Result<Reply, Status> {
+    let is_page = [TypeId::of::<ScanChunk>(), TypeId::of::<KeyHistoryResponse>()].contains(&TypeId::of::<Reply>());
+    let steps_left = if is_page { PAGE_STEPS_MAX } else { STEPS_MAX };
+    let mut counted = Counted { bytes: message.copy_to_bytes(message.remaining()), steps_left };
+    let reply = Reply::decode(&mut counted);
+    if counted.steps_left == 0 {
+        return Err(Status::internal("the reply has more fields than any node sends"));
+    }
+    reply.map_err(|error| Status::internal(error.to_string()))
 }
 
 /// A message that ends early when the decoder has made too many steps.

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use crate::logic::Kind;
 use crate::proto::{FlaggedEntry, PutWithFlagsRequest, ScanFlagsRequest, ScanFlagsResponse};
-use crate::transport::Stubs;
 use crate::{Bucket, Error};
 
 impl Bucket {
@@ -12,14 +11,12 @@ impl Bucket {
     #[doc(hidden)]
     pub async fn put_with_flags(&self, entries: Vec<FlaggedEntry>) -> Result<(), Error> {
         let request = PutWithFlagsRequest { bucket: self.name().to_owned(), entries };
-        let put = |mut stubs: Stubs, request| async move { stubs.buckets.put_with_flags(request).await };
-        self.client.call(Kind::RepeatableWrite, Some(self.name()), request, put).await.map(drop)
+        self.client.call(Kind::RepeatableWrite, Some(self.name()), request).await.map(drop)
     }
 
     #[doc(hidden)]
     pub async fn scan_flags(&self, start: Bytes, end: Option<Bytes>) -> Result<ScanFlagsResponse, Error> {
         let request = ScanFlagsRequest { bucket: self.name().to_owned(), start, end };
-        let scan = |mut stubs: Stubs, request| async move { stubs.buckets.scan_flags(request).await };
-        self.client.call(Kind::Read, Some(self.name()), request, scan).await
+        self.client.call(Kind::Read, Some(self.name()), request).await
     }
 }

@@ -8,7 +8,6 @@ use crate::proto::{
     KeyHistoryRequest, KeyHistoryResponse, Moment, ReadMode, SetHistoryRequest, moment::At,
 };
 use crate::sessions::has_request_id;
-use crate::transport::Stubs;
 use crate::{Bucket, Code, Error};
 use bytes::Bytes;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -75,8 +74,7 @@ impl Bucket {
     /// As [`Bucket::get_at`].
     pub async fn version_at(&self, at: Moment, read: ReadMode) -> Result<u64, Error> {
         let request = FindVersionRequest { bucket: self.name().to_owned(), at: Some(at), read: read.into() };
-        let call = |mut stubs: Stubs, request| async move { stubs.kv.find_version(request).await };
-        Ok(self.client().call(kind_of(read), Some(self.name()), request, call).await?.version)
+        Ok(self.client().call(kind_of(read), Some(self.name()), request).await?.version)
     }
 
     /// Returns a page of the versions of a key, newest first. For the next page, pass the last
@@ -87,8 +85,7 @@ impl Bucket {
     pub async fn key_history(&self, key: impl Into<Bytes>, before: Option<u64>) -> Result<KeyHistoryResponse, Error> {
         let (bucket, key) = (self.name().to_owned(), key.into());
         let request = KeyHistoryRequest { bucket, key, before_version: before, ..KeyHistoryRequest::default() };
-        let call = |mut stubs: Stubs, request| async move { stubs.kv.key_history(request).await };
-        self.client().call(Kind::Read, Some(self.name()), request, call).await
+        self.client().call(Kind::Read, Some(self.name()), request).await
     }
 
     /// Keeps each change for this time from now on. With `None`, the bucket loses its history.
@@ -99,8 +96,7 @@ impl Bucket {
     pub async fn set_history(&self, keep: Option<Duration>) -> Result<Option<History>, Error> {
         let bucket = self.name().to_owned();
         let request = SetHistoryRequest { bucket, keep_ms: keep.map(whole_ms), remove: keep.is_none(), id: None };
-        let call = |mut stubs: Stubs, request| async move { stubs.buckets.set_history(request).await };
-        Ok(self.client().write(self.name(), request, call).await?.history)
+        Ok(self.client().write(self.name(), request).await?.history)
     }
 
     /// Removes the states before a version or a time, although they are not old enough.
@@ -109,8 +105,7 @@ impl Bucket {
     /// As [`Bucket::get_at`] and [`Bucket::put`].
     pub async fn compact(&self, to: Moment) -> Result<History, Error> {
         let request = CompactRequest { bucket: self.name().to_owned(), to: Some(to), id: None };
-        let call = |mut stubs: Stubs, request| async move { stubs.buckets.compact(request).await };
-        self.client().write(self.name(), request, call).await
+        self.client().write(self.name(), request).await
     }
 
     /// Does a step of an import into this bucket that keeps the versions of another store.
@@ -119,8 +114,7 @@ impl Bucket {
     /// [`Code::Refused`] if the bucket is in use, or the step is out of order; otherwise as [`Bucket::put`].
     pub async fn import(&self, request: ImportRequest) -> Result<ImportResponse, Error> {
         let request = ImportRequest { bucket: self.name().to_owned(), ..request };
-        let call = |mut stubs: Stubs, request| async move { stubs.buckets.import(request).await };
-        self.client().call(Kind::RepeatableWrite, Some(self.name()), request, call).await
+        self.client().call(Kind::RepeatableWrite, Some(self.name()), request).await
     }
 }
 

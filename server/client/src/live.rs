@@ -56,10 +56,7 @@ impl Client {
     }
 
     async fn request_status(&self, request: StatusRequest) -> Result<StatusResponse, Error> {
-        self.call(kind_for(&request.member), None, request, |mut stubs, request| async move {
-            stubs.cluster.status(request).await
-        })
-        .await
+        self.call(kind_for(&request.member), None, request).await
     }
 
     /// Returns what a member did in the last minutes. With an empty name, the node that serves the
@@ -69,13 +66,7 @@ impl Client {
     /// As [`Client::status_of`].
     pub async fn activity(&self, member: &str, since_ms: u64) -> Result<ActivityResponse, Error> {
         let request = ActivityRequest { member: member.to_owned(), since_ms };
-        self.call(
-            kind_for(member),
-            None,
-            request,
-            |mut stubs, request| async move { stubs.cluster.activity(request).await },
-        )
-        .await
+        self.call(kind_for(member), None, request).await
     }
 
     /// Returns the slowest calls, and the busiest keys and clients.
@@ -83,8 +74,7 @@ impl Client {
     /// # Errors
     /// As [`Client::status_of`].
     pub async fn calls(&self, request: CallsRequest) -> Result<CallsResponse, Error> {
-        let ask = |mut stubs: Stubs, request| async move { stubs.cluster.calls(request).await };
-        self.call(kind_for(&request.member), None, request, ask).await
+        self.call(kind_for(&request.member), None, request).await
     }
 
     /// Examines a part of a bucket, and returns its largest keys.
@@ -92,8 +82,7 @@ impl Client {
     /// # Errors
     /// The errors of every read (see [`Client`]).
     pub async fn largest_keys(&self, request: LargestKeysRequest) -> Result<LargestKeysResponse, Error> {
-        let ask = |mut stubs: Stubs, request| async move { stubs.buckets.largest_keys(request).await };
-        self.call(Kind::LocalRead, None, request, ask).await
+        self.call(Kind::LocalRead, None, request).await
     }
 
     /// Streams the log lines of a member and the calls that it serves.

@@ -6,12 +6,14 @@
 //! Proxies often end long streams. So a call that may be repeated is made again, on its own, if its
 //! pipeline ends. Each early end doubles the pause before the next pipeline.
 
+use crate::logic::Kind;
 use crate::proto::kv_client::KvClient;
 use crate::proto::pipeline_request::Call as Asked;
 use crate::proto::pipeline_response::{Failure, Result as Answer};
 use crate::proto::{self, PipelineRequest, PipelineResponse};
 use crate::transport::Stubs;
-use crate::{Code, ERROR_METADATA_KEY, MEMBERS_METADATA_KEY, PIPELINED_BYTES_MAX};
+use crate::unary::Unary;
+use crate::{Client, Code, ERROR_METADATA_KEY, Error, MEMBERS_METADATA_KEY, PIPELINED_BYTES_MAX};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -107,7 +109,7 @@ impl Drop for SingleCall<'_> {
 macro_rules! calls {
     ($($name:ident: $kind:ident($request:ident) -> $response:ident;)*) => {
         impl Stubs {$(
-            pub(crate) async fn $name(
+            async fn $name(
                 mut self,
                 request: Request<proto::$request>,
             ) -> Result<Response<proto::$response>, Status> {
@@ -126,6 +128,19 @@ macro_rules! calls {
                 answer.map_err(|status| if may_have_arrived && !holds_for_all_attempts(&status) { lost(ENDED) } else { status })
             }
         )*}
+
+        $(impl Unary for proto::$request {
+            type Response = proto::$response;
+
+            fn send(
+                self,
+                client: &Client,
+                kind: Kind,
+                bucket: Option<&str>,
+            ) -> impl Future<Output = Result<Self::Response, Error>> + Send {
+                client.call_with(kind, bucket, prost::Message::encoded_len(&self), self, Stubs::$name)
+            }
+        })*
     };
 }
 

@@ -3,7 +3,7 @@
 
 use crate::logic::{ClusterView, GroupView, Outcome};
 use crate::pipeline::Pipeline;
-use crate::proto::{self, buckets_client::BucketsClient, cluster_client::ClusterClient, kv_client::KvClient};
+use crate::proto::{self, cluster_client::ClusterClient, kv_client::KvClient};
 use crate::released::CLOSED_BEFORE_SENDING;
 use crate::same_cluster::{Check, ExpectedCluster, Probe};
 use crate::tls::{self, Connector, LastRefusal, Refusal};
@@ -11,6 +11,7 @@ use crate::{Code, ERROR_METADATA_KEY, Error};
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
+use tonic::client::Grpc;
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Status, TimeoutExpired};
@@ -35,7 +36,8 @@ const MESSAGE_BYTES_MAX: usize = 256 << 20;
 #[derive(Debug, Clone)]
 pub(crate) struct Stubs {
     pub(crate) kv: KvClient<Channel>,
-    pub(crate) buckets: BucketsClient<Channel>,
+    /// For the calls of [`crate::unary`].
+    pub(crate) grpc: Grpc<Channel>,
     pub(crate) cluster: ClusterClient<Channel>,
     pub(crate) pipeline: Pipeline,
     /// No call may use the connection before this check has passed.
@@ -69,7 +71,7 @@ impl Stubs {
     fn of(channel: Channel, check: Option<Arc<Check>>, refusal: LastRefusal) -> Stubs {
         Stubs {
             kv: KvClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
-            buckets: BucketsClient::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
+            grpc: Grpc::new(channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             cluster: ClusterClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX),
             pipeline: Pipeline::default(),
             check,

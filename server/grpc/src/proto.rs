@@ -8,14 +8,14 @@
 
 pub use drey_client::proto::*;
 
-tonic::include_proto!("drey.v1");
+include!("generated/drey.v1.rs");
 
 /// `grpc.health.v1`.
 pub mod health {
-    tonic::include_proto!("grpc.health.v1");
+    include!("generated/grpc.health.v1.rs");
 }
 
 /// `grpc.reflection.v1`.
 pub mod reflection {
-    tonic::include_proto!("grpc.reflection.v1");
+    include!("generated/grpc.reflection.v1.rs");
 }

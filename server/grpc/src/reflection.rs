@@ -30,7 +30,7 @@ struct File {
 }
 
 /// All files of the protocol. None of them imports another.
-static FILES: &[File] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
+static FILES: &[File] = include!("generated/files.rs");
 
 /// `ServerReflection.ServerReflectionInfo`. Sends a response to each request. The stream lasts as
 /// long as the client wants, and counts as one of its watches.

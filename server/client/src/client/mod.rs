@@ -22,8 +22,8 @@ use crate::same_cluster::ExpectedCluster;
 use crate::sessions::{HasRequestId, Sessions};
 use crate::tls::Connector;
 use crate::transport::Stubs;
+use crate::unary::Unary;
 use crate::{Bucket, Code, Error};
-use prost::Message;
 use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -128,8 +128,7 @@ impl Client {
     /// As [`Client::create_bucket`].
     pub async fn create_bucket_with(&self, request: CreateBucketRequest) -> Result<(BucketInfo, bool), Error> {
         let (name, wants_history) = (request.name.clone(), request.history_ms.is_some());
-        let response =
-            self.write(&name, request, |mut stubs, request| async move { stubs.buckets.create(request).await }).await?;
+        let response = self.write(&name, request).await?;
         let bucket = response.bucket.unwrap_or_default();
         if wants_history && response.created && bucket.history.is_none() {
             let error = crate::history::too_old();
@@ -144,8 +143,7 @@ impl Client {
     /// The errors of every write (see [`Client`]).
     pub async fn drop_bucket(&self, name: &str) -> Result<bool, Error> {
         let request = DropBucketRequest { name: name.to_owned(), ..DropBucketRequest::default() };
-        let response =
-            self.write(name, request, |mut stubs, request| async move { stubs.buckets.drop(request).await }).await?;
+        let response = self.write(name, request).await?;
         Ok(response.existed)
     }
 
@@ -155,9 +153,7 @@ impl Client {
     /// The errors of every read (see [`Client`]).
     pub async fn list_buckets(&self, prefix: &str) -> Result<Vec<BucketInfo>, Error> {
         let request = ListBucketsRequest { prefix: prefix.to_owned() };
-        let response = self
-            .call(Kind::Read, None, request, |mut stubs, request| async move { stubs.buckets.list(request).await })
-            .await?;
+        let response = self.call(Kind::Read, None, request).await?;
         Ok(response.buckets)
     }
 
@@ -167,13 +163,7 @@ impl Client {
     /// [`Code::BucketNotFound`], and the errors of every read (see [`Client`]).
     pub async fn describe_bucket(&self, name: &str) -> Result<BucketInfo, Error> {
         let request = DescribeBucketRequest { name: name.to_owned() };
-        self.call(
-            Kind::Read,
-            Some(name),
-            request,
-            |mut stubs, request| async move { stubs.buckets.describe(request).await },
-        )
-        .await
+        self.call(Kind::Read, Some(name), request).await
     }
 
     /// Returns the state of the cluster, as seen by the first endpoint that is alive.
@@ -193,7 +183,7 @@ impl Client {
         // A node that joins by itself has an incarnation, which makes the request repeatable. A
         // running node restarts during the call, so its only attempt gets all the time.
         let kind = if request.incarnation == 0 { Kind::Write } else { Kind::RepeatableWrite };
-        self.call(kind, None, request, |mut stubs, request| async move { stubs.cluster.join(request).await }).await
+        self.call(kind, None, request).await
     }
 
     /// Tells the node of this client, which must be empty and standalone, to join another cluster.
@@ -204,9 +194,7 @@ impl Client {
     /// [`Code::Refused`] if the node cannot join, with the reason in the message, and the errors of
     /// every write (see [`Client`]).
     pub async fn invite(&self, request: InviteRequest) -> Result<(), Error> {
-        self.call(Kind::Write, None, request, |mut stubs, request| async move { stubs.cluster.invite(request).await })
-            .await
-            .map(drop)
+        self.call(Kind::Write, None, request).await.map(drop)
     }
 
     /// Removes a member. The removal is complete when [`Client::status`] no longer lists the
@@ -216,10 +204,7 @@ impl Client {
     /// [`Code::Refused`] if the cluster cannot do without the member, [`Code::NotFound`] if there
     /// is no such member, and the errors of every write (see [`Client`]).
     pub async fn remove(&self, request: RemoveRequest) -> Result<RemoveResponse, Error> {
-        self.call(Kind::RepeatableWrite, None, request, |mut stubs, request| async move {
-            stubs.cluster.remove(request).await
-        })
-        .await
+        self.call(Kind::RepeatableWrite, None, request).await
     }
 
     /// Gives a user access to the cluster. Returns the user's token, unless a certificate takes its
@@ -229,8 +214,7 @@ impl Client {
     /// [`Code::Refused`] if the name is taken, [`Code::PermissionDenied`], and the errors of every
     /// write (see [`Client`]).
     pub async fn create_token(&self, request: CreateTokenRequest) -> Result<Option<String>, Error> {
-        let create = |mut stubs: Stubs, request| async move { stubs.cluster.create_token(request).await };
-        self.call(Kind::Write, None, request, create).await.map(|response| response.token)
+        self.call(Kind::Write, None, request).await.map(|response| response.token)
     }
 
     /// Lists all tokens, without their secret parts.
@@ -238,8 +222,7 @@ impl Client {
     /// # Errors
     /// [`Code::PermissionDenied`], and the errors of every read (see [`Client`]).
     pub async fn list_tokens(&self) -> Result<Vec<Token>, Error> {
-        let list = |mut stubs: Stubs, request| async move { stubs.cluster.list_tokens(request).await };
-        self.call(Kind::LocalRead, None, ListTokensRequest {}, list).await.map(|response| response.tokens)
+        self.call(Kind::LocalRead, None, ListTokensRequest {}).await.map(|response| response.tokens)
     }
 
     /// Revokes a token. Returns false if it did not exist.
@@ -249,8 +232,7 @@ impl Client {
     /// the errors of every write (see [`Client`]).
     pub async fn revoke_token(&self, name: &str) -> Result<bool, Error> {
         let request = RevokeTokenRequest { name: name.to_owned() };
-        let revoke = |mut stubs: Stubs, request| async move { stubs.cluster.revoke_token(request).await };
-        self.call(Kind::RepeatableWrite, None, request, revoke).await.map(|response| response.existed)
+        self.call(Kind::RepeatableWrite, None, request).await.map(|response| response.existed)
     }
 
     /// Transfers the leadership of a group, or of all groups, to a member. A transfer can fail
@@ -260,11 +242,7 @@ impl Client {
     /// [`Code::NotFound`] if there is no such member or group, and the errors of every read (see
     /// [`Client`]).
     pub async fn transfer_leader(&self, request: TransferLeaderRequest) -> Result<(), Error> {
-        self.call(Kind::LocalRead, None, request, |mut stubs, request| async move {
-            stubs.cluster.transfer_leader(request).await
-        })
-        .await
-        .map(drop)
+        self.call(Kind::LocalRead, None, request).await.map(drop)
     }
 
     /// Tells the node that serves the call to read its configuration file again. Returns the
@@ -279,28 +257,20 @@ impl Client {
 
     #[doc(hidden)]
     pub async fn reload_member(&self) -> Result<crate::proto::ReloadConfigResponse, Error> {
-        let reloaded = self.call(Kind::Write, None, ReloadConfigRequest {}, |mut stubs, request| async move {
-            stubs.cluster.reload_config(request).await
-        });
+        let reloaded = self.call(Kind::Write, None, ReloadConfigRequest {});
         reloaded.await
     }
 
     /// Sends a write. Gives it an id if the client uses sessions and the request has no id yet.
-    pub(crate) async fn write<Request, Response, Sent>(
-        &self,
-        bucket: &str,
-        mut request: Request,
-        send: impl Fn(Stubs, tonic::Request<Request>) -> Sent,
-    ) -> Result<Response, Error>
+    pub(crate) async fn write<Request>(&self, bucket: &str, mut request: Request) -> Result<Request::Response, Error>
     where
-        Request: Clone + Message + HasRequestId,
-        Sent: Future<Output = Result<tonic::Response<Response>, Status>>,
+        Request: Unary + Clone + HasRequestId,
     {
         if request.id().is_some() {
-            return self.call(Kind::RepeatableWrite, Some(bucket), request, &send).await;
+            return self.call(Kind::RepeatableWrite, Some(bucket), request).await;
         }
         let Some(sessions) = &self.shared.sessions else {
-            return self.call(Kind::Write, Some(bucket), request, &send).await;
+            return self.call(Kind::Write, Some(bucket), request).await;
         };
         let mut expired = false;
         loop {
@@ -310,7 +280,7 @@ impl Client {
             };
             let pending = session.begin_write();
             *request.id() = Some(pending.id());
-            match self.call(Kind::RepeatableWrite, Some(bucket), request.clone(), &send).await {
+            match self.call(Kind::RepeatableWrite, Some(bucket), request.clone()).await {
                 // No attempt of the write was applied, or the code would be another one: see
                 // `Call::final_code`.
                 Err(error) if error.code == Code::SessionExpired && !expired => {
@@ -330,28 +300,36 @@ impl Client {
     pub async fn open_session(&self, bucket: &str) -> Result<OpenSessionResponse, Error> {
         let request = OpenSessionRequest { bucket: bucket.to_owned() };
         // If a retry opens a second session, the first one merely stays unused.
-        self.call(Kind::RepeatableWrite, Some(bucket), request, |mut stubs, request| async move {
-            stubs.kv.open_session(request).await
-        })
-        .await
+        self.call(Kind::RepeatableWrite, Some(bucket), request).await
     }
 
     /// Makes a call that has a single reply, with all its attempts.
-    pub(crate) async fn call<Request, Response, Sent>(
+    pub(crate) fn call<Request: Unary>(
         &self,
         kind: Kind,
         bucket: Option<&str>,
         request: Request,
+    ) -> impl Future<Output = Result<Request::Response, Error>> + Send {
+        request.send(self, kind, bucket)
+    }
+
+    /// Makes the attempts of a [`Client::call`] with the function `send`.
+    pub(crate) async fn call_with<Request, Response, Sent>(
+        &self,
+        kind: Kind,
+        bucket: Option<&str>,
+        request_bytes: usize,
+        request: Request,
         send: impl Fn(Stubs, tonic::Request<Request>) -> Sent,
     ) -> Result<Response, Error>
     where
-        Request: Clone + Message,
+        Request: Clone,
         Sent: Future<Output = Result<tonic::Response<Response>, Status>>,
     {
         /// The rate at which a node takes a request of very many small operations.
         const SLOW_BYTES_PER_MS: usize = 1 << 10;
         let mut call = self.begin(kind, bucket);
-        call.extra_ms = (request.encoded_len() / SLOW_BYTES_PER_MS) as u64;
+        call.extra_ms = (request_bytes / SLOW_BYTES_PER_MS) as u64;
         self.attempts_of(call, bucket.is_some(), |stubs, timeout| {
             let mut request = self.request(request.clone());
             request.set_timeout(timeout);

@@ -5,7 +5,7 @@ mod json;
 
 #[allow(missing_docs, clippy::all)]
 mod messages {
-    include!(concat!(env!("OUT_DIR"), "/etcd.rs"));
+    include!("generated/etcd.rs");
 }
 
 pub use alarm_request::AlarmAction;

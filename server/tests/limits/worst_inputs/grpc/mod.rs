@@ -34,8 +34,9 @@ fn each_call_withstands_its_worst_inputs() {
 /// Returns the calls of all services, as `package.Service/Method`.
 fn rows() -> BTreeSet<String> {
     let mut rows = BTreeSet::new();
-    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/proto")).unwrap() {
-        let text = std::fs::read_to_string(file.unwrap().path()).unwrap();
+    let entries = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/proto")).unwrap();
+    for file in entries.map(|entry| entry.unwrap().path()).filter(|path| path.is_file()) {
+        let text = std::fs::read_to_string(file).unwrap();
         let (mut package, mut service) = ("", "");
         for line in text.lines() {
             match line.trim().split([' ', '(', ';']).collect::<Vec<_>>()[..] {

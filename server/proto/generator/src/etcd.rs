@@ -1,13 +1,15 @@
 //! Generates the messages of `etcd.proto`, with the attributes that give them protobuf's JSON form.
 
+use std::path::Path;
+
 use protox::prost_reflect::{DescriptorPool, Kind};
 
-fn main() {
-    println!("cargo::rerun-if-changed=build.rs");
-    println!("cargo::rerun-if-changed=etcd.proto");
-    let descriptors = protox::compile(["etcd.proto"], ["."]).expect("etcd.proto compiles");
-    let mut builder = tonic_prost_build::configure().bytes(".").emit_rerun_if_changed(false);
-    for message in DescriptorPool::from_file_descriptor_set(descriptors.clone()).expect("it is valid").all_messages() {
+use crate::Result;
+
+pub(crate) fn generate(directory: &Path) -> Result<()> {
+    let descriptors = protox::compile(["etcd.proto"], ["server/etcd/api"])?;
+    let mut builder = tonic_prost_build::configure().bytes(".").emit_rerun_if_changed(false).out_dir(directory);
+    for message in DescriptorPool::from_file_descriptor_set(descriptors.clone())?.all_messages() {
         let derive = match message.name() {
             "LeaderKey" | "KeyPermission" | "UserAddOptions" => {
                 "#[derive(serde::Serialize, serde::Deserialize)] #[serde(default)]"
@@ -29,5 +31,6 @@ fn main() {
             builder = builder.field_attribute(format!(".{}", field.full_name()), attribute);
         }
     }
-    builder.compile_fds(descriptors).expect("OUT_DIR can be written");
+    builder.compile_fds(descriptors)?;
+    Ok(())
 }

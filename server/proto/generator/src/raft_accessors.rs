@@ -3,11 +3,11 @@
 
 use std::fmt::Write as _;
 
-use prost_types::field_descriptor_proto::{Label, Type};
-use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
+use protox::prost_reflect::prost_types::field_descriptor_proto::{Label, Type};
+use protox::prost_reflect::prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorProto};
 
 /// Returns the accessors of all messages in `file`, as Rust source.
-pub fn of_file(file: &FileDescriptorProto) -> String {
+pub(crate) fn of_file(file: &FileDescriptorProto) -> String {
     file.message_type.iter().map(of_message).collect()
 }
 
@@ -102,7 +102,7 @@ fn accessors_of_message(out: &mut String, name: &str, ty: &str) {
     .expect("a String takes all");
 }
 
-/// Implements the trait of the crate `protobuf`, next to this one.
+/// Implements the trait of the crate `core/protobuf`.
 fn message_trait(name: &str) -> String {
     format!(
         "impl ::protobuf::Message for {name} {{
