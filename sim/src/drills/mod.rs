@@ -38,6 +38,7 @@ use drey_core::wire::outbox::OUTBOX_BYTES_MAX;
 
 use crate::checkers::Violation;
 use crate::faults::Fault;
+use crate::faults::disk_space::AMPLE;
 use crate::faults::network::CLIENTS;
 use crate::plan::Plan;
 use crate::rng::Rng;
@@ -196,7 +197,11 @@ impl Drill {
             Ok(()) => world.shared.borrow_mut().record_fault(CLIENTS, Fault::Drilled, format_args!("{self:?}")),
             Err(Stop::Broken(violation)) => return Err(violation),
             Err(Stop::Interrupted) => {
+                // The drill may have ended before it could undo its changes.
                 client.change_settings(plan.transfer.bytes_per_second, plan.scrub.interval_ms);
+                for host in world.member_hosts() {
+                    world.set_disk_space(host, AMPLE);
+                }
                 world.start_all();
                 world.shared.borrow_mut().record_fault(CLIENTS, Fault::DrillInterrupted, format_args!("{self:?}"));
             }
