@@ -136,6 +136,11 @@ pub mod internal {
         node.shared.roster.members()
     }
 
+    /// Returns the rules by which a node admits clients now.
+    pub fn access_rules(node: &crate::NodeHandle) -> crate::AccessRules {
+        node.shared.access_rules(node.shared.roster.is_current())
+    }
+
     /// Returns which groups a node can serve now.
     pub fn readiness(node: &crate::NodeHandle) -> crate::Readiness {
         node.shared.readiness.now(node.groups())

@@ -15,6 +15,7 @@ use super::program::Program;
 use super::readiness::ShardReadiness;
 use super::roster::Roster;
 use super::sessions::Sessions;
+use crate::auth::access::AccessRules;
 use crate::auth::trust::Trust;
 use crate::backup::{Archives, Shipped};
 use crate::extension::SharedExtension;
@@ -139,6 +140,12 @@ impl Shared {
     /// Returns the resource usage when it was last measured.
     pub(crate) fn usage(&self) -> Usage {
         *self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the access rules for clients. `has_caught_up` is an earlier result of [`Roster::is_current`].
+    pub(crate) fn access_rules(&self, has_caught_up: bool) -> AccessRules {
+        let (members, is_known) = self.roster.certain_members();
+        self.trust.access(members, is_known, has_caught_up)
     }
 
     /// Returns this node's id.

@@ -119,8 +119,7 @@ impl ShardHandle {
         match &*access {
             Some(rules) if has_caught_up && rules.is_current() && rules.changes == roster.changes() => Rc::clone(rules),
             _ => {
-                let (members, is_known) = roster.certain_members();
-                let rules = Rc::new(self.node.shared.trust.access(members, is_known, has_caught_up));
+                let rules = Rc::new(self.node.shared.access_rules(has_caught_up));
                 *access = Some(Rc::clone(&rules));
                 rules
             }

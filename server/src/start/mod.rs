@@ -1,6 +1,7 @@
 //! `drey start`: runs a node in the foreground until a signal or an error stops it.
 
 mod admin;
+mod announcement;
 mod early_clients;
 mod parent;
 mod ports;
@@ -10,7 +11,6 @@ mod reload;
 mod remedy;
 mod stopper;
 
-use std::io::IsTerminal;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -25,9 +25,9 @@ use drey_io::{
 };
 use drey_service::{Budgets, logging};
 use drey_tls::ClusterSecret;
-use futures_lite::future::block_on;
 
 use crate::listen;
+use announcement::announce;
 use early_clients::EarlyClients;
 use parent::stop_with_parent;
 use reload::Reloader;
@@ -375,37 +375,4 @@ fn config(args: &Settings, common: &CommonArgs, budgets: &Arc<Budgets>) -> Resul
         })),
         ..Config::new(&args.data_dir)
     })
-}
-
-/// Prints one line to stdout when the node is ready. Scripts wait for this line, and search it for
-/// the address. So only a terminal gets a second address in it.
-fn announce(node: &Node, args: &StartArgs, scheme: &str) {
-    let address = node.address().map_or_else(String::new, |address| address.to_string());
-    let on_all = node.address().filter(|address| address.ip().is_unspecified());
-    let host = args
-        .advertise
-        .clone()
-        .or(on_all.map(|all| format!("localhost:{}", all.port())))
-        .unwrap_or_else(|| address.clone());
-    let dashboard = if std::io::stdout().is_terminal() {
-        format!(", dashboard: {scheme}://{host}")
-    } else {
-        tracing::info!("dashboard: {scheme}://{host}");
-        String::new()
-    };
-    match block_on(node.status()) {
-        Ok(status) => logging::announce(&format!(
-            "drey {} ready on {} (cluster {}, members: {}, shards: {}, engine: {}, data: {}){dashboard}",
-            status.name,
-            address,
-            status.cluster,
-            status.members.len(),
-            status.shards,
-            status.engine,
-            args.data_dir.display()
-        )),
-        Err(error) => {
-            tracing::error!(address, %error, "the node listens, but cannot report its status")
-        }
-    }
 }

@@ -12,6 +12,7 @@ use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::ports::reserve_address;
 use crate::support::processes::Cluster;
+use crate::support::redis::Redis;
 
 /// A running `drey` process. Dropping it ends the process.
 struct Running {
@@ -60,7 +61,11 @@ struct Node {
 
 /// Starts a node on an unused port, and waits until it is ready.
 fn start(directory: &Path, options: &str) -> Node {
-    let line = format!("start --listen 127.0.0.1:0 --data-dir {} {options}", directory.display());
+    start_at("127.0.0.1:0", directory, options)
+}
+
+fn start_at(address: &str, directory: &Path, options: &str) -> Node {
+    let line = format!("start --listen {address} --data-dir {} {options}", directory.display());
     let mut running = Running::spawn(&line);
     let ready = running.line();
     let address = ready.split_whitespace().find(|word| word.starts_with("127.0.0.1:"));
@@ -297,6 +302,33 @@ fn killing_the_demonstration_stops_its_nodes() {
     // Sends SIGKILL.
     drop(demo);
     wait_until_gone(pids);
+}
+
+#[test]
+fn a_node_that_has_joined_serves_as_soon_as_it_prints_ready() {
+    let directory = tempfile::tempdir().unwrap();
+    let first = start_at(&reserve_address(), &directory.path().join("n1"), "--groups 1");
+    done(&drey(&first.address, "set key value"));
+    let options = format!("--name n2 --join {}", first.address);
+    let second = start_at(&reserve_address(), &directory.path().join("n2"), &options);
+    // Unlike the command line, a Redis client does not retry.
+    let mut redis = Redis(BufReader::new(TcpStream::connect(&second.address).unwrap()));
+    assert_eq!(redis.request("GET key"), "value");
+}
+
+#[test]
+fn a_node_that_waits_for_other_members_warns_before_it_prints_ready() {
+    let directory = tempfile::tempdir().unwrap();
+    let token_file = directory.path().join("token");
+    std::fs::write(&token_file, done(&drey("", "secret"))).unwrap();
+    let addresses = [reserve_address(), reserve_address()];
+    let members = format!("n1={},n2={}", addresses[0], addresses[1]);
+    let options = format!("--name n1 --initial-members {members} --admin-token-file {}", token_file.display());
+    let mut running = start_at(&addresses[0], &directory.path().join("n1"), &options).running;
+    let mut stderr = running.process.stderr.take().unwrap();
+    assert_eq!(running.stop(), Some(0));
+    let log = std::io::read_to_string(&mut stderr).unwrap();
+    assert!(log.contains("refuses clients until it has reached a quorum"), "{log}");
 }
 
 #[test]
