@@ -10,7 +10,7 @@ use drey_core::internal::small_limits::REPLY_BYTES_MAX;
 use drey_core::system::Permission;
 use drey_service::Overlay;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
-use mlua::{BorrowedBytes, MultiValue};
+use mlua::{BorrowedBytes, Lua, MultiValue};
 
 use super::large_request::LargeRequest;
 use super::{memory, steps};
@@ -104,8 +104,8 @@ impl Execution {
         steps::check_after(Duration::ZERO);
     }
 
-    /// `redis.pcall`, of a script whose own values take `used_bytes`.
-    pub(super) fn call(&mut self, arguments: &MultiValue, used_bytes: usize) -> mlua::Result<Value> {
+    /// `redis.pcall`.
+    pub(super) fn call(&mut self, lua: &Lua, arguments: &MultiValue) -> mlua::Result<Value> {
         let strings = strings(arguments, self.large_request.as_mut());
         let reply = strings.map_err(Stop::from).and_then(|strings| self.run_command(&strings));
         let reply = match check_trespass(&mut self.view).map_err(Stop::from).and(reply) {
@@ -119,13 +119,14 @@ impl Execution {
             Err(Stop::Unread | Stop::Store(_)) => Value::Error(Refusal::limit("the script cannot read its bucket")),
         };
         let request_bytes = self.large_request.as_ref().map_or(0, |it| it.held_bytes(self.view.pending_bytes()));
+        let check_total = |lua_bytes| check_memory(lua_bytes + self.view.held_bytes(), request_bytes);
         if let Value::Error(refusal) = &reply
             && refusal.is_limit()
         {
             self.stop(refusal.clone());
         } else if self.view.is_too_large() {
             self.stop(Refusal::limit("the script writes too much: the maximum is 250000 keys and 64 MiB"));
-        } else if let Err(refusal) = check_memory(used_bytes + self.view.held_bytes(), request_bytes) {
+        } else if let Err(refusal) = memory::check_without_garbage(lua, check_total) {
             self.stop(refusal);
         } else if self.published_bytes > REPLY_BYTES_MAX {
             self.stop(Refusal::limit("the script publishes too much: the maximum is 3 MiB"));

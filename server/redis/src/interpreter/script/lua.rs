@@ -145,7 +145,7 @@ impl Interpreter {
 fn host(lua: &Lua, execution: &Rc<RefCell<Execution>>, is_retired: &Rc<Cell<bool>>) -> mlua::Result<impl IntoLuaMulti> {
     let ([called, checked, changed], retired) = ([execution; 3].map(Rc::clone), Rc::clone(is_retired));
     let call = move |lua: &Lua, arguments: MultiValue| {
-        let reply = called.borrow_mut().call(&arguments, lua.used_memory())?;
+        let reply = called.borrow_mut().call(lua, &arguments)?;
         let protocol = called.borrow().protocol;
         memory::convert(lua, reply.bytes(), || replies::to_lua(lua, reply, protocol))
     };

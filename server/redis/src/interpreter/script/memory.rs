@@ -8,6 +8,9 @@ use mlua::Lua;
 pub(super) const KEPT_BYTES_MAX: usize = 12 << 20;
 /// As values of Lua, so many bytes take far less than [`KEPT_BYTES_MAX`].
 const SMALL_BYTES_MAX: usize = 16 << 10;
+/// The room that a full garbage collection must leave. Otherwise a script near its limit would cause
+/// one at each command.
+const COLLECTED_ROOM_BYTES_MIN: usize = 2 << 20;
 
 /// Returns the maximum memory of a script's own values. With enough memory, the largest arguments fit.
 pub(super) fn bytes_max() -> usize {
@@ -17,6 +20,15 @@ pub(super) fn bytes_max() -> usize {
 
 pub(super) fn limit(lua: &Lua) -> mlua::Result<()> {
     lua.set_memory_limit(bytes_max() + KEPT_BYTES_MAX).map(drop)
+}
+
+/// Applies `check` to the memory of a script's values. It collects the garbage before it refuses the
+/// script, so that the result does not depend on when the collector last ran.
+pub(super) fn check_without_garbage<E>(lua: &Lua, check: impl Fn(usize) -> Result<(), E>) -> Result<(), E> {
+    check(lua.used_memory()).or_else(|refusal| match lua.gc_collect() {
+        Ok(()) => check(lua.used_memory() + COLLECTED_ROOM_BYTES_MIN),
+        Err(_) => Err(refusal),
+    })
 }
 
 /// Lets `create` make values of an input with this size. It must run no code of the script.
@@ -40,6 +52,19 @@ impl Drop for Lifted<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_values_in_use_count_towards_a_limit() {
+        let lua = Lua::new();
+        lua.gc_stop();
+        let bytes_max = lua.used_memory() + 2 * COLLECTED_ROOM_BYTES_MIN;
+        let check = |bytes| if bytes <= bytes_max { Ok(()) } else { Err("too much") };
+        let value = lua.create_string(vec![7; 3 * COLLECTED_ROOM_BYTES_MIN]).unwrap();
+        assert_eq!(check_without_garbage(&lua, check), Err("too much"));
+        drop(value);
+        assert_eq!(check(lua.used_memory()), Err("too much"));
+        assert_eq!(check_without_garbage(&lua, check), Ok(()));
+    }
 
     #[test]
     fn many_small_conversions_reach_the_limit() {
