@@ -211,7 +211,7 @@ const SCRIPTS: &[Row] = &[
     (
         "the memory for a script's Lua values",
         OfMemory(|plan| (plan.budget() / 6).clamp(32 << 20, 128 << 20), "memory / 6, from 32 to 128 MiB"),
-        "",
+        "Dropped values count until the garbage collector frees them, so a script should use at most half of it.",
     ),
     ("the messages that a script publishes", Bytes(small_limits::REPLY_BYTES_MAX), ""),
     ("nesting levels of a script's reply", Count(32), ""),
