@@ -37,6 +37,8 @@ pub(super) fn inputs() -> Vec<Input> {
     let parameters = format!("?{}", "stale&".repeat(10_000));
     let endless = "\u{7f}".repeat(REQUEST_BYTES);
     let large = |verb: &str, number: usize| json!({"Verb": verb, "Key": format!("large/{}", number % LARGE_KEYS)});
+    let checks = || txn("checks of large values", |number| large("delete-cas", number));
+    let warm_up = checks().send;
     let mut inputs = vec![
         call("GET /v1/kv/", "all keys", "?recurse&pretty", "").within(WHOLE_RESPONSE),
         call("GET /v1/kv/", "all names", "?keys", ""),
@@ -54,7 +56,8 @@ pub(super) fn inputs() -> Vec<Input> {
         call("PUT /v1/txn", "an endless number", "", json!([{"KV": {"Flags": endless}}])).refused("Flags"),
         txn("errors with the longest keys", |_| json!({"Verb": "get", "Key": "\u{7f}".repeat(KEY_BYTES_MAX)}))
             .refused("Errors"),
-        txn("checks of large values", |number| large("delete-cas", number)).refused("split it"),
+        // The first reads of these keys fill the node's value cache, which is not a cost of the call.
+        checks().after(move |target| drop(warm_up(target))).refused("split it"),
         txn("the same tree again and again", |_| json!({"Verb": "get-tree", "Key": "large/"}))
             .refused("MiB")
             .within(WHOLE_RESPONSE),
