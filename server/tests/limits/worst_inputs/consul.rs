@@ -10,6 +10,8 @@ use super::{Cost, Input, MIB, Target, etcd, walk};
 const SESSIONS: usize = 300;
 /// The cost of a response with all stored data, which the node holds also in base64.
 const WHOLE_RESPONSE: Cost = Cost { peak_bytes: 224 * MIB, ..Cost::MAX };
+/// The cost of the first reads of the large values by key, which fill the node's value cache of 75 MiB.
+const FILLED_CACHE: Cost = Cost { peak_bytes: 80 * MIB, ..Cost::MAX };
 
 #[test]
 fn each_call_withstands_its_worst_inputs() {
@@ -37,8 +39,7 @@ pub(super) fn inputs() -> Vec<Input> {
     let parameters = format!("?{}", "stale&".repeat(10_000));
     let endless = "\u{7f}".repeat(REQUEST_BYTES);
     let large = |verb: &str, number: usize| json!({"Verb": verb, "Key": format!("large/{}", number % LARGE_KEYS)});
-    let checks = || txn("checks of large values", |number| large("delete-cas", number));
-    let warm_up = checks().send;
+    let checks = |what| txn(what, |number| large("delete-cas", number)).refused("split it");
     let mut inputs = vec![
         call("GET /v1/kv/", "all keys", "?recurse&pretty", "").within(WHOLE_RESPONSE),
         call("GET /v1/kv/", "all names", "?keys", ""),
@@ -56,8 +57,8 @@ pub(super) fn inputs() -> Vec<Input> {
         call("PUT /v1/txn", "an endless number", "", json!([{"KV": {"Flags": endless}}])).refused("Flags"),
         txn("errors with the longest keys", |_| json!({"Verb": "get", "Key": "\u{7f}".repeat(KEY_BYTES_MAX)}))
             .refused("Errors"),
-        // The first reads of these keys fill the node's value cache, which is not a cost of the call.
-        checks().after(move |target| drop(warm_up(target))).refused("split it"),
+        checks("the first checks of large values").within(FILLED_CACHE),
+        checks("checks of large values"),
         txn("the same tree again and again", |_| json!({"Verb": "get-tree", "Key": "large/"}))
             .refused("MiB")
             .within(WHOLE_RESPONSE),
