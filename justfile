@@ -8,6 +8,10 @@ check:
 test:
     cargo test --workspace
 
+# Tests one crate after an edit, with an incremental build: just quick core raft::
+quick crate *filters:
+    cargo test --profile quick -p drey-{{crate}} --tests -- {{filters}}
+
 # Generates the Rust code of the .proto files.
 generate:
     cargo run -p drey-proto-generator --features compiler

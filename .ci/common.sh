@@ -2,7 +2,6 @@
 # Settings and functions of .ci/run, .ci/full and .ci/lint, which source this file at the top of the
 # repository.
 
-export PROTOC=/nonexistent # the build must not need protoc
 export CARGO_TERM_COLOR=never
 # CI would not reuse incremental builds.
 export CARGO_INCREMENTAL=0

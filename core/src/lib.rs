@@ -125,6 +125,7 @@ pub mod internal {
     pub use crate::output::{Effects, Output};
     pub use crate::raft::LEADER_PRIORITY_DEFAULT;
     pub use crate::raft::marks::{mark_heartbeat, take_heartbeat_mark};
+    pub use crate::raft::message::forged_message;
     pub use crate::released::Reason;
     pub use crate::replica::lag::Lag;
     pub use crate::replica::report::ReplicaReport;

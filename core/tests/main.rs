@@ -4,4 +4,5 @@
 mod cluster;
 mod log;
 mod malformed_messages;
+mod raft_protobuf;
 mod text;

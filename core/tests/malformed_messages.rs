@@ -8,8 +8,10 @@ use drey_core::storage_jobs::SnapshotMeta;
 use drey_core::wire::frame::FrameReader;
 use drey_core::wire::{Body, Envelope};
 use drey_core::{Error, GroupId, Input, LogIndex, NodeId, Term, Version, ViewId};
-use prost11::Message as _;
-use raft::eraftpb::{self, Entry};
+use prost::Message as _;
+use raft::eraftpb::MessageType;
+
+use crate::raft_protobuf::schema::{self, Entry};
 
 const CLUSTERS: u64 = 150;
 const MESSAGES_PER_CLUSTER: u64 = 300;
@@ -160,7 +162,7 @@ fn hostile(cluster: &mut Cluster, from: u64, to: u64, body: Body) {
 }
 
 fn random_message(random: &mut Random, from: u64, to: u64) -> Message {
-    let mut message = eraftpb::Message {
+    let mut message = schema::Message {
         msg_type: random.below(20) as i32,
         from: if random.one_in(20) { random.number() } else { from },
         to: if random.one_in(20) { random.number() } else { to },
@@ -183,13 +185,14 @@ fn random_message(random: &mut Random, from: u64, to: u64) -> Message {
     if random.one_in(4) {
         message.context = vec![random.below(256) as u8; random.below(70) as usize].into();
     }
-    if message.msg_type == eraftpb::MessageType::MsgSnapshot as i32 || random.one_in(30) {
-        let metadata = message.mut_snapshot().mut_metadata();
+    if message.msg_type == MessageType::MsgSnapshot as i32 || random.one_in(30) {
+        let metadata = message.snapshot.get_or_insert_default().metadata.get_or_insert_default();
         metadata.index = random.number();
         metadata.term = random.number();
-        metadata.mut_conf_state().voters = (0..random.below(4)).map(|_| random.below(5)).collect();
-        metadata.mut_conf_state().learners = (0..random.below(2)).map(|_| random.below(5)).collect();
-        metadata.mut_conf_state().voters_outgoing = (0..random.below(2)).map(|_| random.below(5)).collect();
+        let state = metadata.conf_state.get_or_insert_default();
+        state.voters = (0..random.below(4)).map(|_| random.below(5)).collect();
+        state.learners = (0..random.below(2)).map(|_| random.below(5)).collect();
+        state.voters_outgoing = (0..random.below(2)).map(|_| random.below(5)).collect();
     }
     decoded(&message).expect("it was encoded just now")
 }
@@ -218,7 +221,7 @@ fn damaged(message: &Message, random: &mut Random) -> Option<Message> {
         bytes[at] ^= 1 << random.below(8);
         return Message::decode(bytes.into()).ok();
     }
-    let mut message = eraftpb::Message::decode(bytes.as_slice()).ok()?;
+    let mut message = schema::Message::decode(bytes.as_slice()).ok()?;
     match random.below(8) {
         0 => message.term = random.below(6),
         1 => message.index = random.number(),
@@ -232,6 +235,6 @@ fn damaged(message: &Message, random: &mut Random) -> Option<Message> {
     decoded(&message)
 }
 
-fn decoded(message: &eraftpb::Message) -> Option<Message> {
+fn decoded(message: &schema::Message) -> Option<Message> {
     Message::decode(message.encode_to_vec().into()).ok()
 }

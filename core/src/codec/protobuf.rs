@@ -1,4 +1,4 @@
-//! Reads one field of a protobuf message whose type is unknown.
+//! The parts of protobuf's encoding: varints, and the fields of a message whose type is unknown.
 
 /// The content of a field, as far as the bytes tell it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,9 +25,32 @@ pub fn take_field<'a>(message: &mut &'a [u8]) -> Option<(u64, Option<Content<'a>
     Some((number, Some(Content::Bytes(message.split_off(..bytes)?))))
 }
 
-fn take_varint(message: &mut &[u8]) -> Option<u64> {
-    let last = message.iter().take(10).position(|byte| *byte < 0x80)?;
-    let (varint, rest) = message.split_at(last + 1);
-    *message = rest;
-    Some(varint.iter().rev().fold(0, |number, byte| (number << 7) | u64::from(byte & 0x7f)))
+/// Takes a number of variable length.
+#[inline]
+pub(crate) fn take_varint(message: &mut &[u8]) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = *message.split_off_first()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
+
+/// Appends a number of variable length.
+#[inline]
+pub(crate) fn put_varint(out: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+/// Returns the number of bytes that [`put_varint`] appends.
+#[inline]
+pub(crate) fn varint_len(number: u64) -> usize {
+    (number | 1).ilog2() as usize / 7 + 1
 }

@@ -4,9 +4,9 @@
 use std::fmt;
 
 use bytes::Bytes;
-use prost11::Message as _;
-use raft::eraftpb::{ConfChange, ConfChangeSingle, ConfChangeType, ConfChangeV2, ConfState};
+use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfState, EntryType};
 
+use super::protobuf::{Encode, decode_change, entry_type, merge_configuration};
 use crate::limits::MEMBERS_MAX;
 use crate::types::NodeId;
 
@@ -82,12 +82,15 @@ impl Configuration {
 
     /// Returns the bytes that stores and snapshots keep.
     pub fn encode(&self) -> Bytes {
-        self.0.encode_to_vec().into()
+        let mut bytes = Vec::with_capacity(self.0.encoded_len());
+        self.0.encode(&mut bytes);
+        bytes.into()
     }
 
     /// Reads and checks what [`Self::encode`] wrote.
     pub fn decode(bytes: &[u8]) -> Result<Configuration, &'static str> {
-        let state = ConfState::decode(bytes).map_err(|_| "a configuration that is no protobuf")?;
+        let mut state = ConfState::default();
+        merge_configuration(&mut state, bytes).ok_or("a configuration that is no protobuf")?;
         check(&state)?;
         Ok(Configuration(state))
     }
@@ -110,14 +113,13 @@ impl fmt::Display for Configuration {
 
 /// Describes the configuration change in an entry whose type is `kind` in Raft.
 pub fn describe_change(kind: u8, data: &[u8]) -> String {
-    // Type 1 is Raft's older one, with a single change.
-    let changes = match kind {
-        1 => ConfChange::decode(data)
-            .map(|change| vec![ConfChangeSingle { change_type: change.change_type, node_id: change.node_id }]),
-        2 => ConfChangeV2::decode(data).map(|change| change.changes),
-        kind => return format!("an entry of the unknown kind {kind}"),
+    let Some(entry_type @ (EntryType::EntryConfChange | EntryType::EntryConfChangeV2)) = entry_type(kind) else {
+        return format!("an entry of the unknown kind {kind}");
     };
-    let Ok(changes) = changes else { return "a change of the configuration that cannot be read".to_owned() };
+    let Some(change) = decode_change(entry_type, data) else {
+        return "a change of the configuration that cannot be read".to_owned();
+    };
+    let changes = change.changes;
     if changes.is_empty() {
         return "the joint configuration is left".to_owned();
     }

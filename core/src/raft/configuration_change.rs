@@ -1,13 +1,11 @@
 //! Changes of a group's configuration: proposing and applying them, and who votes or learns now.
 
-use prost11::Message as _;
 use raft::StateRole;
-use raft::eraftpb::{
-    ConfChange, ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType,
-};
+use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry};
 
 use super::configuration::Configuration;
 use super::node::RaftNode;
+use super::protobuf::decode_change;
 use crate::mutation::{Mutation, is_on};
 use crate::system::reconcile::Change;
 use crate::types::NodeId;
@@ -71,10 +69,7 @@ impl RaftNode {
     pub(super) fn apply_configuration_change(&mut self, entry: &Entry) -> Option<ConfState> {
         // The guard and the proposer have checked that these decode. All members skip an invalid
         // change alike.
-        let state = match entry.get_entry_type() {
-            EntryType::EntryConfChange => self.raw.apply_conf_change(&ConfChange::decode(entry.data.clone()).ok()?),
-            _ => self.raw.apply_conf_change(&ConfChangeV2::decode(entry.data.clone()).ok()?),
-        };
+        let state = self.raw.apply_conf_change(&decode_change(entry.entry_type, &entry.data)?);
         let raft = &mut self.raw.raft;
         let is_outside = raft.prs().get(raft.id).is_none() && !is_on(Mutation::RemovedLeaderLeads);
         if raft.state != StateRole::Follower && is_outside {
@@ -108,11 +103,45 @@ impl RaftNode {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
+    use crate::log::{HardState, LogEntry};
+    use crate::raft::convert::to_raft;
     use crate::raft::fixtures::config;
-    use crate::types::Term;
+    use crate::raft::{Message, RaftConfig, Refused};
+    use crate::types::{LogIndex, Term};
+    use raft::eraftpb::{self, MessageType};
 
     fn vote_requests(member: &mut RaftNode) -> usize {
         member.ready().map_or(0, |ready| ready.messages.len() + ready.messages_after_sync.len())
+    }
+
+    /// Returns the next entry, as a change of unknown groups that are nested deeper than any stack.
+    fn nested_groups(kind: u8) -> LogEntry {
+        let data = vec![15 << 3 | 3; 1 << 20].into();
+        LogEntry { index: LogIndex(6), term: Term(3), kind, data, context: Default::default() }
+    }
+
+    #[test]
+    fn a_change_with_nested_groups_is_refused_from_a_peer() {
+        for kind in [1, 2] {
+            for msg_type in [MessageType::MsgAppend, MessageType::MsgPropose] {
+                let entries = vec![to_raft(nested_groups(kind))].into();
+                let header = eraftpb::Message { msg_type, from: 2, to: 1, term: 3, ..Default::default() };
+                let message = Message(eraftpb::Message { index: 5, log_term: 3, entries, ..header });
+                let mut member = RaftNode::new(config(1, &[1, 2, 3])).unwrap();
+                assert!(matches!(member.step(NodeId(2), message), Err(Refused::Malformed(_))));
+            }
+        }
+    }
+
+    #[test]
+    fn a_change_with_nested_groups_in_the_log_changes_nothing() {
+        for kind in [1, 2] {
+            let hard_state = HardState { term: Term(3), vote: None, commit: LogIndex(6) };
+            let entries = vec![nested_groups(kind)];
+            let mut member = RaftNode::new(RaftConfig { hard_state, entries, ..config(1, &[1, 2, 3]) }).unwrap();
+            let ready = member.ready().unwrap();
+            assert_eq!((ready.committed.len(), ready.configuration), (1, None));
+        }
     }
 
     #[test]

@@ -3,13 +3,14 @@
 use raft::eraftpb::Entry;
 
 use super::configuration::Configuration;
+use super::protobuf::entry_type;
 use crate::log::LogEntry;
 use crate::storage_jobs::SnapshotMeta;
 use crate::types::{LogIndex, Term};
 
 pub(super) fn to_raft(entry: LogEntry) -> Entry {
     Entry {
-        entry_type: i32::from(entry.kind),
+        entry_type: entry_type(entry.kind).unwrap_or_default(),
         term: entry.term.0,
         index: entry.index.0,
         data: entry.data,

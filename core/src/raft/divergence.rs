@@ -283,7 +283,9 @@ impl RaftNode {
         }
         let last = message.index + message.entries.len() as u64;
         if last > committed {
-            message.entries.drain(..(committed - message.index) as usize);
+            let mut entries = message.take_entries().into_vec();
+            entries.drain(..(committed - message.index) as usize);
+            message.entries = entries.into();
             (message.index, message.log_term) = (committed, log.term(committed).unwrap_or_default());
             return true;
         }
@@ -349,7 +351,7 @@ mod tests {
         // Its entry 5 is of term 3, and committed.
         let mut member = with_log(2, &[(5, 3)], 5);
         let mut read_indexes = |term| {
-            let entries = vec![Entry { data: vec![7; 16].into(), ..Entry::default() }];
+            let entries = vec![Entry { data: vec![7; 16].into(), ..Entry::default() }].into();
             let mut answer = Message { from: 1, to: 2, term, index: 5, entries, ..Message::default() };
             answer.set_msg_type(MessageType::MsgReadIndexResp);
             member.step(NodeId(1), Wrapped(answer)).unwrap();

@@ -3,11 +3,11 @@
 use std::fmt;
 
 use bytes::Bytes;
-use prost11::Message as _;
 use raft::eraftpb;
 use raft::eraftpb::{EntryType, MessageType};
 
 use super::convert::meta_of;
+use super::protobuf::{Encode, decode_message};
 use crate::machine::entry::{ENTRY_HEADER_BYTES, format_of};
 use crate::mutation::{Mutation, is_on};
 use crate::storage_jobs::SnapshotMeta;
@@ -51,7 +51,7 @@ pub enum MessageKind {
 impl Message {
     /// Reads a message as [`Self::encode`] wrote it. Payloads are shared with `bytes`, not copied.
     pub fn decode(bytes: Bytes) -> Result<Message, &'static str> {
-        eraftpb::Message::decode(bytes).map(Message).map_err(|_| "a Raft message that is no protobuf")
+        decode_message(&bytes).map(Message).ok_or("a Raft message that is no protobuf")
     }
 
     /// Copies the payloads, so that they do not keep their whole frame in memory.
@@ -75,7 +75,7 @@ impl Message {
 
     /// Appends the message's protobuf encoding.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.0.encode(out).expect("a Vec takes all");
+        self.0.encode(out);
     }
 
     /// The size of the encoding, in bytes.
@@ -199,6 +199,11 @@ impl Message {
             || (is_on(Mutation::ReplyBeforeSync) && self.is_append_response());
         is_early || (self.promises_nothing() && (self.0.term == 0 || Term(self.0.term) == durable))
     }
+}
+
+/// Wraps a message of raft-rs, so that the simulator can forge one.
+pub fn forged_message(message: eraftpb::Message) -> Message {
+    Message(message)
 }
 
 /// A short form for traces.

@@ -4,6 +4,7 @@
 //! [`RaftNode`] (`node`) drives one member of a group. `ready` hands out the work that Raft wants
 //! done, and `followers` is a leader's view of the others. The other files add what raft-rs leaves
 //! to its caller, or does not do:
+//! - `protobuf` encodes and decodes the messages.
 //! - `validation` checks each message from a peer.
 //! - `election_timeout` makes the timeouts deterministic.
 //! - `terms`, `lost_entries` and `divergence` keep a group safe after a disk was rolled back.
@@ -25,9 +26,10 @@ mod heartbeats;
 mod log_in_memory;
 mod lost_entries;
 pub(crate) mod marks;
-mod message;
+pub(crate) mod message;
 mod node;
 mod outdated_candidates;
+mod protobuf;
 mod ready;
 mod terms;
 mod truncated_entries;

@@ -93,6 +93,7 @@ impl RaftNode {
             term: config.hard_state.term.0,
             vote: config.hard_state.vote.map_or(0, |node| node.0),
             commit: config.hard_state.commit.0.max(config.applied.0),
+            ..Default::default()
         };
         let entries = config.entries.into_iter().map(to_raft);
         let log = LogInMemory::new(hard_state.clone(), config.configuration.0.clone(), config.truncated, entries);

@@ -64,7 +64,6 @@ impl RaftNode {
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests {
-    use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 
     use super::*;
     use crate::log::{HardState, LogEntry};
@@ -75,15 +74,14 @@ mod tests {
 
     /// A member with five entries of term 3. The fourth adds a voter.
     fn member(id: u64, commit: u64) -> RaftNode {
-        let mut single = ConfChangeSingle { node_id: 4, ..Default::default() };
-        single.set_change_type(ConfChangeType::AddNode);
-        let change = ConfChangeV2 { changes: vec![single], ..Default::default() };
+        // A `ConfChangeV2` with one change, whose member is 4.
+        const ADD_VOTER: &[u8] = &[0x12, 2, 0x10, 4];
         let entry = |index| LogEntry {
             index: LogIndex(index),
             term: Term(3),
             kind: if index == 4 { 2 } else { 0 },
             context: Default::default(),
-            data: if index == 4 { prost11::Message::encode_to_vec(&change).into() } else { Default::default() },
+            data: if index == 4 { ADD_VOTER.into() } else { Default::default() },
         };
         let mut member = RaftNode::new(RaftConfig {
             hard_state: HardState { term: Term(3), vote: None, commit: LogIndex(commit) },

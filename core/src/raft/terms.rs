@@ -126,7 +126,7 @@ mod tests {
         // The leader has removed itself, and sends its last entry.
         let mut append = message(MessageType::MsgAppend, SECOND);
         (append.0.index, append.0.log_term, append.0.commit) = (5, 1, 5);
-        append.0.entries = vec![Entry { index: 6, term: SECOND, ..Entry::default() }];
+        append.0.entries = vec![Entry { index: 6, term: SECOND, ..Entry::default() }].into();
         alone.step(NodeId(2), append).unwrap();
         let ready = alone.ready().unwrap();
         alone.step(NodeId(2), message(MessageType::MsgTimeoutNow, SECOND)).unwrap();

@@ -2,10 +2,10 @@
 //! faulty program, or an old message of another history, can make it panic. A refused message is
 //! dropped, as if the network had lost it.
 
-use prost11::Message as _;
-use raft::eraftpb::{ConfChange, ConfChangeV2, Entry, EntryType, Message, MessageType};
+use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::configuration;
+use super::protobuf::decode_change;
 use crate::types::{LogIndex, NodeId};
 
 /// Terms and indexes stay below this limit, so that additions to them cannot overflow.
@@ -63,7 +63,7 @@ fn check_shape(to: &Receiver, from: NodeId, m: &Message) -> Result<(), &'static 
     if m.context.len() > CONTEXT_BYTES_MAX {
         return Err("a context that is too long");
     }
-    let kind = MessageType::from_i32(m.msg_type).ok_or("an unknown type")?;
+    let kind = m.msg_type;
     if (m.term == 0) != (kind == MessageType::MsgReadIndex) {
         return Err("a term where there is none, or none where one must be");
     }
@@ -126,11 +126,7 @@ fn check_append(to: &Receiver, m: &Message) -> Result<(), &'static str> {
 }
 
 fn check_entry(entry: &Entry) -> Result<(), &'static str> {
-    let decodes = match EntryType::from_i32(entry.entry_type).ok_or("an entry of an unknown type")? {
-        EntryType::EntryNormal => true,
-        EntryType::EntryConfChange => ConfChange::decode(entry.data.clone()).is_ok(),
-        EntryType::EntryConfChangeV2 => ConfChangeV2::decode(entry.data.clone()).is_ok(),
-    };
+    let decodes = entry.entry_type == EntryType::EntryNormal || decode_change(entry.entry_type, &entry.data).is_some();
     if decodes { Ok(()) } else { Err("a configuration change that is no protobuf") }
 }
 

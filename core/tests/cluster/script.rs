@@ -2,17 +2,16 @@
 
 use bytes::Bytes;
 use drey_core::config::LiveSettings;
+use drey_core::internal::forged_message;
 use drey_core::log::SegmentId;
 use drey_core::machine::keys::Generation;
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{ChangesRead, Command, Operation, ReadMode, ReadOp, Write};
 use drey_core::placement::{SYSTEM_GROUP, group_of};
-use drey_core::raft::Message;
 use drey_core::store::{Read, Store, WriteSet};
 use drey_core::wire::{Body, Envelope};
 use drey_core::{DiskSpace, GroupId, Input, NodeId, Version};
-use prost11::Message as _;
-use raft::eraftpb;
+use raft::eraftpb::{self, MessageType};
 
 use super::Cluster;
 use super::disk::Torn;
@@ -382,7 +381,15 @@ fn partition(cluster: &mut Cluster, words: &Words) {
 fn inject(cluster: &mut Cluster, words: &Words) {
     let (from, to) = pair(words.at(1));
     let mut message = eraftpb::Message { from, to, ..Default::default() };
-    message.msg_type = eraftpb::MessageType::from_str_name(words.at(2)).expect("a type of message") as i32;
+    message.msg_type = match words.at(2) {
+        "MsgAppend" => MessageType::MsgAppend,
+        "MsgAppendResponse" => MessageType::MsgAppendResponse,
+        "MsgHeartbeat" => MessageType::MsgHeartbeat,
+        "MsgHup" => MessageType::MsgHup,
+        "MsgPropose" => MessageType::MsgPropose,
+        "MsgTimeoutNow" => MessageType::MsgTimeoutNow,
+        other => panic!("no such type of message: {other}"),
+    };
     for (name, value) in &words.options {
         let value = number(value);
         match *name {
@@ -399,7 +406,7 @@ fn inject(cluster: &mut Cluster, words: &Words) {
             other => panic!("no such field: {other}"),
         }
     }
-    let message = Message::decode(message.encode_to_vec().into()).expect("a message");
+    let message = forged_message(message);
     let group = GroupId(1);
     let node = cluster.node(to);
     let shard = node.shard_of(group);

@@ -50,8 +50,8 @@ fn lose_history(client: &mut DrillClient<'_>, observer: usize, round: usize) -> 
         // The leader may propose another entry at this index.
         client.world.block_messages(leader, observer, true);
         let (_, term, index) = client.world.follows(observer, group).unwrap_or_default();
-        let entry_type = EntryType::EntryConfChangeV2 as i32;
-        let entries = vec![Entry { entry_type, term, index: index + 1, ..Entry::default() }];
+        let entry_type = EntryType::EntryConfChangeV2;
+        let entries = vec![Entry { entry_type, term, index: index + 1, ..Entry::default() }].into();
         let append = Message { index, log_term: term, entries, ..Message::default() };
         client.forge_raft_message(client.world.id_of(leader), observer, MessageType::MsgAppend, append);
     } else {
@@ -121,7 +121,7 @@ pub(super) fn contradiction(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     }
     let other_content = vec![Entry { term, index: index + 1, ..Entry::default() }];
     let append = match client.rng.chance(500) {
-        true => Message { index, log_term: term, entries: other_content, ..Message::default() },
+        true => Message { index, log_term: term, entries: other_content.into(), ..Message::default() },
         false => Message { index: index + 1, log_term: 1, ..Message::default() },
     };
     client.world.shared.borrow_mut().divergence.disk_was_rolled_back = true;

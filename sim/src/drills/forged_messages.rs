@@ -26,9 +26,8 @@ impl DrillClient<'_> {
         if message.term == 0 {
             message.term = self.world.term(host, self.group()).unwrap_or_default();
         }
-        if let Some(envelope) = raft_envelope(self.group(), kind, message) {
-            self.world.send_false_message_of(from, host, envelope);
-        }
+        let envelope = raft_envelope(self.group(), kind, message);
+        self.world.send_false_message_of(from, host, envelope);
     }
 }
 

@@ -3,13 +3,11 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
+use drey_core::internal::forged_message;
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
-use drey_core::raft::Message;
 use drey_core::system::{Founder, Members};
 use drey_core::wire::{Body, Envelope};
 use drey_core::{ClockReport, GroupId};
-use prost11::Message as _;
 use raft::eraftpb::{self, Entry, MessageType};
 
 use super::membership::resize;
@@ -99,17 +97,15 @@ fn send_rising_terms(world: &mut World, rng: &mut Rng, hosts: &[usize], group: G
     let highest = BELIEVED_BY_ALL + wall_ms - 1_000;
     for term in [term + (1 << 32), term + (1 << 32) + (1 << 16), highest, highest + 60_000] {
         let heartbeat = eraftpb::Message { from, to, term, ..Default::default() };
-        if let Some(envelope) = raft_envelope(group, MessageType::MsgHeartbeat, heartbeat) {
-            world.send_false_message(sender, victim, envelope);
-        }
+        let envelope = raft_envelope(group, MessageType::MsgHeartbeat, heartbeat);
+        world.send_false_message(sender, victim, envelope);
     }
 }
 
 /// Returns a message of Raft for a group.
-pub(crate) fn raft_envelope(group: GroupId, kind: MessageType, mut message: eraftpb::Message) -> Option<Envelope> {
+pub(crate) fn raft_envelope(group: GroupId, kind: MessageType, mut message: eraftpb::Message) -> Envelope {
     message.set_msg_type(kind);
-    let message = Message::decode(Bytes::from(message.encode_to_vec())).ok()?;
-    Some(Envelope { group, body: Body::Raft(message) })
+    Envelope { group, body: Body::Raft(forged_message(message)) }
 }
 
 /// Draws a false message from `sender` to `victim`. Returns `None` if it would need a leader and
@@ -123,7 +119,7 @@ fn draw(
     let (leader, term, committed) = world.follows(victim, group)?;
     let (from, to) = (world.id_of(sender).0, world.id_of(victim).0);
     let honest = eraftpb::Message { from, to, term, ..Default::default() };
-    let raft = |kind, message| raft_envelope(group, kind, message);
+    let raft = |kind, message| Some(raft_envelope(group, kind, message));
     let absurd = NUMBER_MAX - rng.below(3);
     match rng.below(8) {
         0 => raft(MessageType::MsgHeartbeat, eraftpb::Message { term: absurd, ..honest }),
@@ -135,7 +131,7 @@ fn draw(
         5 if leader.0 != 0 && leader.0 != from && leader.0 != to => {
             let entry = Entry { index: committed + 1, term, data: vec![3; 40].into(), ..Default::default() };
             let (index, log_term) = (committed, term);
-            let entries = vec![entry];
+            let entries = vec![entry].into();
             raft(MessageType::MsgAppend, eraftpb::Message { index, log_term, commit: committed + 1, entries, ..honest })
         }
         6 => {

@@ -5,8 +5,6 @@
 
 mod client;
 mod etcd;
-mod raft;
-mod raft_accessors;
 mod server;
 
 use std::collections::BTreeMap;
@@ -21,8 +19,7 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 type Generator = fn(&Path) -> Result<()>;
 
 /// Each directory has only the files of its generator.
-const OUTPUTS: [(&str, Generator); 4] = [
-    ("core/protobuf-build/src/generated", raft::generate),
+const OUTPUTS: [(&str, Generator); 3] = [
     ("server/client/src/generated", client::generate),
     ("server/etcd/api/src/generated", etcd::generate),
     ("server/grpc/src/generated", server::generate),
