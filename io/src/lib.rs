@@ -19,13 +19,13 @@
 //!   has the options of `drey start`, and [`set_memory_budget`] is its `--memory`.
 //! - [`Node`] runs on its own threads. Its calls can be awaited on tokio, smol, glommio or any
 //!   other runtime, and with [`block_on`] on a plain thread.
-//! - [`Bucket`] has the calls on keys, and [`NodeHandle`] those on buckets and members. They return
+//! - [`Bucket`] has the calls on keys, locks and elections, and [`NodeHandle`] those on buckets and members. They return
 //!   the same [`Error`] as drey's protocols.
 //! - A node only opens a port with [`Config::listen`]. Members of a cluster need one: see
 //!   [`Config::initial_members`].
 //!
 //! `io/examples` has complete programs: one node that keeps its data, three nodes in one process,
-//! and a counter with transactions.
+//! a counter with transactions, and three processes that elect one worker.
 //!
 //! The rest of this crate has the parts of a node, for drey's own server: executors on io_uring or
 //! epoll ([`runtime`]), the log on disk, links between members, and stores.
@@ -66,7 +66,8 @@ pub use drey_core::operation::{HistoryInfo, KeyHistory, KeyVersion, Moment};
 pub use drey_core::{Error, NodeId, Version};
 pub use embedded::{
     Batch, BatchReply, Bucket, BucketOptions, DeleteOptions, DeleteRangeOptions, DeleteRangeReply, DeleteReply,
-    Entries, IntoBytes, PutOptions, PutReply, Scan, Txn, TxnReply, Watch, WatchStream,
+    Election, Entries, IntoBytes, Leaders, Lock, LockRequest, PutOptions, PutReply, Scan, Txn, TxnReply, Watch,
+    WatchStream,
 };
 pub use error::{EndError, StartError};
 pub use extension::{Extension, pool::lower_task_priority};

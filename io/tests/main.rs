@@ -8,6 +8,7 @@ mod embedded;
 mod examples;
 mod executors;
 mod http;
+mod locks;
 mod log_files;
 mod mailboxes;
 mod node;

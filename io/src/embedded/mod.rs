@@ -5,8 +5,11 @@
 
 mod bucket;
 mod bytes;
+mod election;
 mod entries;
 mod history;
+mod lock;
+mod lock_store;
 mod range;
 mod requests;
 mod watch;
@@ -17,7 +20,9 @@ use drey_core::operation::BucketInfo;
 
 pub use self::bytes::IntoBytes;
 pub use bucket::Bucket;
+pub use election::{Election, Leaders};
 pub use entries::Entries;
+pub use lock::{Lock, LockRequest};
 pub use requests::{
     Batch, BatchReply, DeleteOptions, DeleteRangeOptions, DeleteRangeReply, DeleteReply, PutOptions, PutReply, Scan,
     Txn, TxnReply,

@@ -54,8 +54,6 @@ mod bucket;
 #[cfg(feature = "transport")]
 mod client;
 #[cfg(feature = "transport")]
-mod clock;
-#[cfg(feature = "transport")]
 mod codec;
 #[cfg(feature = "transport")]
 mod election;
@@ -67,6 +65,8 @@ mod history;
 mod live;
 #[cfg(feature = "transport")]
 mod lock;
+#[cfg(feature = "transport")]
+mod lock_store;
 #[cfg(feature = "transport")]
 mod mirror;
 #[cfg(feature = "transport")]
@@ -108,7 +108,7 @@ pub use client::{Builder, Client};
 #[cfg(feature = "transport")]
 pub use drey_tls::{CertificateFiles, Certificates, ClusterSecret, Credentials, Keyring, SecretSource, TlsError};
 #[cfg(feature = "transport")]
-pub use election::Election;
+pub use election::{Election, Leaders};
 #[cfg(feature = "transport")]
 pub use live::TailStream;
 #[cfg(feature = "transport")]

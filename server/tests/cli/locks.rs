@@ -1,10 +1,11 @@
 //! Tests `drey lock` with real nodes, when its holder is killed or frozen, and when a leader fails.
 
 use std::io::{BufRead, BufReader, Read};
+use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
 
-use drey_client::{Client, Code};
+use drey_client::{Bucket, ChangeKind, Client, Code, Scan, Watch};
 use drey_core::name::BucketName;
 use drey_core::placement::group_of;
 use rustix::process::{Pid, Signal, kill_process};
@@ -13,6 +14,7 @@ use crate::support::processes::Cluster;
 
 const GROUPS: u32 = 16;
 const TIMEOUT: Duration = Duration::from_secs(60);
+const QUEUE: &str = "job\0waiter/";
 
 /// A command that runs under the lock `job`.
 struct Holder {
@@ -63,6 +65,78 @@ impl Holder {
 
 fn runtime() -> tokio::runtime::Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
+}
+
+async fn await_waiters(bucket: &Bucket, count: u64) {
+    let mut changes = bucket.watch(Watch::prefix(QUEUE)).await.unwrap();
+    while bucket.count(Scan::prefix(QUEUE)).await.unwrap() != count {
+        tokio::time::timeout(TIMEOUT, changes.next()).await.unwrap().unwrap();
+    }
+}
+
+#[test]
+fn a_grant_for_the_key_alone_is_enough_to_wait_in_order_and_to_observe() {
+    let cluster = Cluster::start_single();
+    let runtime = runtime();
+    let _entered = runtime.enter();
+    let files = tempfile::tempdir().unwrap();
+    let file = |name: &str| files.path().join(name).to_str().unwrap().to_owned();
+    let token = |name: &str, options: &[&str]| {
+        let created = cluster.command(0, &[&["token", "create", name], options].concat());
+        let token = created["token"].as_str().unwrap().to_owned();
+        std::fs::write(file(name), &token).unwrap();
+        token
+    };
+    let root = token("root", &["--admin"]);
+    token("worker", &["--grant", "default/job:write", "--token-file", &file("root")]);
+    let reader = token("reader", &["--grant", "default/job:read", "--token-file", &file("root")]);
+    let bucket_of = |token: &str| {
+        Client::builder(cluster.addresses()).timeout(TIMEOUT).token(token).unwrap().connect().unwrap().bucket("default")
+    };
+    let mut leaders = bucket_of(&reader).election("job").observe();
+    assert_eq!(runtime.block_on(leaders.next()).unwrap(), None);
+
+    let mut first = Holder::start(&cluster, &["--token-file", &file("worker")], "cat");
+    let mut tokens = vec![first.version()];
+    let mut waiters = Vec::new();
+    for count in 1..=5 {
+        waiters.push(Holder::start(&cluster, &["--token-file", &file("worker")], "true"));
+        runtime.block_on(await_waiters(&bucket_of(&root), count));
+    }
+    let processes: Vec<u32> = [&first].into_iter().chain(&waiters).map(|holder| holder.process.id()).collect();
+    assert_eq!(first.code(), Some(0));
+    for mut waiter in waiters {
+        tokens.push(waiter.version());
+        assert_eq!(waiter.code(), Some(0));
+    }
+    assert!(tokens.is_sorted(), "{tokens:?}");
+    for process in processes {
+        let leader = runtime.block_on(leaders.next()).unwrap().unwrap();
+        assert!(leader.starts_with(format!("process {process} ").as_bytes()), "{leader:?}");
+        assert_eq!(runtime.block_on(leaders.next()).unwrap(), None);
+    }
+}
+
+#[test]
+fn an_interrupted_waiter_leaves_the_queue_and_a_killed_one_loses_its_place() {
+    let cluster = Cluster::start_single();
+    let runtime = runtime();
+    let _entered = runtime.enter();
+    let bucket = Client::builder(cluster.addresses()).timeout(TIMEOUT).connect().unwrap().bucket("default");
+    let mut first = Holder::start(&cluster, &[], "cat");
+    first.version();
+    for (signal, ttl) in [(Signal::TERM, "1h"), (Signal::KILL, "3s")] {
+        let mut waiter = Holder::start(&cluster, &["--ttl", ttl], "true");
+        runtime.block_on(await_waiters(&bucket, 1));
+        let mut changes = runtime.block_on(bucket.watch(Watch::prefix(QUEUE))).unwrap();
+        waiter.signal(signal);
+        assert_eq!(waiter.process.wait().unwrap().signal(), Some(signal.as_raw()));
+        let mut kinds = std::iter::repeat_with(|| runtime.block_on(changes.next()).unwrap().kind);
+        let removal = kinds.find(|kind| !matches!(kind, ChangeKind::Put(_))).unwrap();
+        assert_eq!(matches!(removal, ChangeKind::Delete(_)), signal == Signal::TERM, "{removal:?}");
+    }
+    assert_eq!(first.code(), Some(0));
+    assert_eq!(Holder::start(&cluster, &["--wait", "0s"], "exit 7").code(), Some(7));
 }
 
 #[test]

@@ -25,11 +25,10 @@ impl BucketRights {
             ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
                 self.has_keys() && keys.iter().all(|key| self.reads(key))
             }
-            ReadOp::Scan { range, .. } | ReadOp::ScanAt { range, .. } | ReadOp::Elements { range, .. } => {
-                self.read.covers(range)
-            }
+            ReadOp::Scan { range, .. } => self.read.covers(range) || self.reads_queue(range),
+            ReadOp::ScanAt { range, .. } | ReadOp::Elements { range, .. } => self.read.covers(range),
             ReadOp::Changes(read) | ReadOp::ChangesUpTo(read) | ReadOp::StoredChanges(read) => {
-                self.read.covers(&read.range)
+                self.read.covers(&read.range) || self.reads_queue(&read.range)
             }
             ReadOp::Keyspace { read, .. } => self.allows_keyspace_read(read),
             // The caller's node removes the counts from these replies.
@@ -66,8 +65,11 @@ impl BucketRights {
 
     fn allows_write(&self, write: &Write) -> bool {
         match write {
-            Write::Put { key, condition, return_previous, .. } | Write::Delete { key, condition, return_previous } => {
-                self.writes(key, *return_previous || condition.is_some())
+            Write::Put { key, value, ttl_ms, condition, return_previous } => {
+                self.writes(key, *return_previous || condition.is_some()) || self.takes_place(key, value, *ttl_ms)
+            }
+            Write::Delete { key, condition, return_previous } => {
+                self.writes(key, *return_previous || condition.is_some()) || self.leaves_place(key)
             }
             Write::Expire { key, condition, .. } => self.writes(key, condition.is_some()),
             Write::DeleteRange { range, return_keys, .. } => self.removes(range, *return_keys),
@@ -138,8 +140,8 @@ impl BucketRights {
         match op {
             BatchOp::Get { key } => self.reads(key),
             BatchOp::Increment { key, .. } => self.writes(key, true),
+            BatchOp::Delete { key } => self.writes(key, false) || self.leaves_place(key),
             BatchOp::Put { key, .. }
-            | BatchOp::Delete { key }
             | BatchOp::Append { key, .. }
             | BatchOp::Replace { key, .. }
             | BatchOp::Expire { key, .. } => self.writes(key, false),

@@ -4,13 +4,14 @@
 //! - `users` and `grants` have the stored records, and `directory` holds all of them;
 //! - `change` is the write that replaces some records;
 //! - `privileges` resolves the roles of a user, and `key_set` merges the ranges for one bucket;
-//! - `checks` decides whether these allow an operation.
+//! - `checks` decides whether these allow an operation, and `lock_queues` adds what the waiters of a lock need.
 
 mod change;
 mod checks;
 pub(super) mod directory;
 mod grants;
 mod key_set;
+mod lock_queues;
 mod privileges;
 #[cfg(test)]
 mod tests;

@@ -7,6 +7,7 @@ use std::ffi::OsString;
 use std::io::{self, IsTerminal};
 use std::os::unix::ffi::OsStringExt;
 use std::os::unix::process::ExitStatusExt;
+use std::pin::pin;
 use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use drey_client::proto::Entry;
 use drey_client::{Code, Error, Lock, LockRequest};
 use drey_process::Tree;
 use drey_service::text::duration;
+use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 
 use super::key_path::implied_bucket;
@@ -28,6 +30,9 @@ const TTL_MIN: Duration = Duration::from_secs(3);
 
 /// The longest time between the signal to stop and the end of the lock.
 const GRACE_MAX: Duration = Duration::from_secs(5);
+
+/// The longest time for leaving the queue after a signal. The cluster may be unreachable.
+const LEAVE_MAX: Duration = Duration::from_secs(1);
 
 /// The help of `drey lock`, below its options.
 pub(crate) const EXAMPLES: &str = "\
@@ -81,23 +86,24 @@ pub(crate) async fn lock(context: &mut Context, args: LockArgs) -> Result<ExitCo
         _ => Failure::of_call(format!("cannot take lock `{name}`"), error, |code| context.suggest_for(code)),
     };
     let request = context.client.bucket(&args.bucket).lock(key).holder(holder_name()).time_to_live(args.ttl);
-    let mut lock = request.clone().wait(Duration::ZERO).acquire().await.map_err(|error| failed(&error))?;
-    if lock.is_none() && args.wait != Some(Duration::ZERO) {
-        if io::stderr().is_terminal() {
-            let holder = request.holder_now().await.map_err(|error| failed(&error))?;
-            eprintln!("waiting for lock `{name}`, held by {}", describe_holder(holder));
-        }
-        let request = args.wait.into_iter().fold(request.clone(), LockRequest::wait);
-        lock = request.acquire().await.map_err(|error| failed(&error))?;
+    let request = args.wait.into_iter().fold(request, LockRequest::wait);
+    if args.wait != Some(Duration::ZERO)
+        && io::stderr().is_terminal()
+        && let Some(holder) = request.holder_now().await.map_err(|error| failed(&error))?
+    {
+        eprintln!("waiting for lock `{name}`, held by {}", describe_holder(Some(holder)));
     }
+    let cannot_run = |error| Failure::local("cannot run the command", &error);
+    let mut signals = Signals::listen().map_err(cannot_run)?;
+    let lock = acquire(request.clone(), &mut signals).await.map_err(|error| failed(&error))?;
     let Some(lock) = lock else {
         let holder = request.holder_now().await.map_err(|error| failed(&error))?;
         let why = format!("it is held by {}", describe_holder(holder));
         let next = "drey lock --wait 10m, or without --wait";
         return Err(Failure::new(Exit::ConditionFailed, format!("lock `{name}` is not free"), why, next));
     };
-    let outcome = run(&lock, &args.command, GRACE_MAX.min(args.ttl / 6)).await;
-    let outcome = outcome.map_err(|error| Failure::local("cannot run the command", &error));
+    let outcome = run(&lock, &args.command, signals, GRACE_MAX.min(args.ttl / 6)).await;
+    let outcome = outcome.map_err(cannot_run);
     // If the release fails, the lock expires.
     drop(tokio::time::timeout(context.client.timeout(), lock.release()).await);
     match outcome? {
@@ -110,6 +116,26 @@ pub(crate) async fn lock(context: &mut Context, args: LockArgs) -> Result<ExitCo
     }
 }
 
+/// Takes the lock. If a signal asks this process to end meanwhile, it first leaves the queue, so that it
+/// holds up no other waiter. Then it ends by that signal.
+async fn acquire(request: LockRequest, signals: &mut Signals) -> Result<Option<Lock>, Error> {
+    let stop = Notify::new();
+    let mut acquired = pin!(request.acquire_until(stop.notified()));
+    let signal = tokio::select! {
+        result = &mut acquired => return result,
+        signal = signals.next() => signal,
+    };
+    stop.notify_one();
+    let leave = async {
+        if let Ok(Some(lock)) = acquired.await {
+            drop(lock.release().await);
+        }
+    };
+    let _ = tokio::time::timeout(LEAVE_MAX, leave).await;
+    drop(signal_hook::low_level::emulate_default_handler(signal));
+    std::process::exit(128 + signal)
+}
+
 /// Returns the description of this process that other clients see.
 fn holder_name() -> String {
     let machine = rustix::system::uname();
@@ -120,7 +146,7 @@ fn describe_holder(holder: Option<Entry>) -> String {
     match holder {
         Some(entry) if !entry.value.is_empty() => printable(&entry.value),
         Some(_) => "another client".to_owned(),
-        None => "another client, until a moment ago".to_owned(),
+        None => "a client that has just released it, or is next in line".to_owned(),
     }
 }
 
@@ -132,8 +158,7 @@ enum Outcome {
 
 /// Runs the command until it ends or the lock is lost. `grace` before the lock expires, the command
 /// gets SIGTERM. It is killed when the lock has expired.
-async fn run(lock: &Lock, command: &[OsString], grace: Duration) -> io::Result<Outcome> {
-    let mut signals = Signals::listen()?;
+async fn run(lock: &Lock, command: &[OsString], mut signals: Signals, grace: Duration) -> io::Result<Outcome> {
     // If the supervisor is killed, the processes of the command come to this one.
     drey_process::adopt_orphans();
     let mut orphans = Tree::of_later_children();
