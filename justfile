@@ -10,7 +10,7 @@ test:
 
 # Tests one crate after an edit, with an incremental build: just quick core raft::
 quick crate *filters:
-    cargo test --profile quick -p drey-{{crate}} --tests -- {{filters}}
+    cargo test --profile quick -p drey-{{crate}} -- {{filters}}
 
 # Generates the Rust code of the .proto files.
 generate:
