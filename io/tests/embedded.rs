@@ -275,3 +275,37 @@ fn an_endlessly_nested_transaction_is_refused() {
     let error = block_on(db.bucket("default").transaction(nested)).unwrap_err();
     assert!(error.to_string().contains("nested more than"), "{error}");
 }
+
+#[test]
+fn a_watch_continues_after_the_version_of_a_scan() {
+    block_on(async {
+        let db = Node::start(Config::in_memory()).await.unwrap();
+        db.create_bucket("flags").await.unwrap();
+        let bucket = db.bucket("flags");
+        // The scan has several pages.
+        bucket.set_many((0..3_000).map(|number| (format!("k{number:04}"), "old"))).await.unwrap();
+        for (prefix, count) in [("k", 3_000), ("none", 0)] {
+            let last = bucket.put("other", "").await.unwrap();
+            let mut scan = bucket.scan(Scan::prefix(prefix));
+            assert_eq!(scan.version().await, Ok(last));
+            let written = bucket.put(format!("{prefix}z"), "new").await.unwrap();
+            let mut found = 0;
+            while let Some(entry) = scan.next().await {
+                assert_eq!(entry.unwrap().value, "old");
+                found += 1;
+            }
+            assert_eq!((found, scan.version().await), (count, Ok(last)));
+            let mut changes = bucket.watch(Watch::prefix(prefix).from(last.next())).await.unwrap();
+            assert_eq!(changes.next().await.unwrap().version, written);
+        }
+
+        // A scan that fails has no version, and must not look empty after that question.
+        let missing = Error::BucketNotFound("none".into());
+        let mut scan = db.bucket("none").scan(Scan::all());
+        assert_eq!(scan.version().await, Err(missing.clone()));
+        assert_eq!(scan.next().await, Some(Err(missing.clone())));
+        assert_eq!(scan.next().await, None);
+        assert_eq!(scan.version().await, Err(missing));
+        db.close().await.unwrap();
+    });
+}

@@ -105,7 +105,8 @@ async fn write(
             Err(error) if is_complete && matches!(Error::plain(&error), Error::BucketNotFound(_)) => continue,
             first => first?,
         };
-        let (version, is_protected) = (scan.version(), protected.contains(&name));
+        let version = scan.version().await?;
+        let is_protected = protected.contains(&name);
         let limits = policies.get(&name).map(|policy| policy.with_limits(default_ttl_ms, max_bytes));
         send(archive.bucket(&ArchivedBucket { name, created_ms, version, default_ttl_ms, max_bytes }))?;
         while let Some(entries) = page {

@@ -39,7 +39,10 @@ pub struct Entries {
     fetching: Option<PageFuture>,
     /// The view from which the next page is read.
     view: Option<ViewId>,
-    version: Version,
+    /// The version of the view, or the error of the first page. `None` until that page has arrived.
+    version: Option<Result<Version, Error>>,
+    /// The error that ends the entries, until the caller has got it.
+    error: Option<Error>,
 }
 
 impl Entries {
@@ -63,8 +66,8 @@ impl Entries {
         first: impl FnOnce(BucketName) -> ReadOp,
     ) -> Entries {
         let group = bucket.as_ref().map_or(GroupId(1), |bucket| group_of(bucket, node.groups()));
-        let mut entries =
-            Entries { node, group, page: Vec::new().into_iter(), fetching: None, view: None, version: Version(0) };
+        let page = Vec::new().into_iter();
+        let mut entries = Entries { node, group, page, fetching: None, view: None, version: None, error: None };
         match bucket {
             Ok(bucket) => entries.fetch(read, first(bucket)),
             Err(error) => entries.fetching = Some(Box::pin(async { Err(error) })),
@@ -93,9 +96,36 @@ impl Entries {
         Ok(Some(iter::once(first).chain(std::mem::take(&mut self.page)).collect()))
     }
 
-    /// Returns the version of the group at the start of the scan. It is known after the first page.
-    pub(crate) fn version(&self) -> Version {
-        self.version
+    /// Returns the version of the view: the entries show all writes up to it, and no later one. A watch from the
+    /// next version continues without a gap. Ask before, between or after the entries, even if there are none.
+    ///
+    /// ```
+    /// use drey_io::{Config, Node, Scan, Watch};
+    ///
+    /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// drey_io::block_on(async {
+    ///     let db = Node::start(Config::in_memory()).await?;
+    ///     let bucket = db.bucket("default");
+    ///     let mut scan = bucket.scan(Scan::prefix("flags/"));
+    ///     let version = scan.version().await?;
+    ///     assert!(scan.collect().await?.is_empty());
+    ///     let written = bucket.put("flags/dark", "on").await?;
+    ///     let mut changes = bucket.watch(Watch::prefix("flags/").from(version.next())).await?;
+    ///     assert_eq!(changes.next().await?.version, written);
+    ///     Ok(db.close().await?)
+    /// })
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// The first page cannot be read. The entries end with the same error.
+    pub async fn version(&mut self) -> Result<Version, Error> {
+        loop {
+            if let Some(version) = &self.version {
+                return version.clone();
+            }
+            poll_fn(|context| self.poll_page(context)).await;
+        }
     }
 
     /// Returns all remaining entries, unless there are more than 64 MiB of them.
@@ -124,24 +154,37 @@ impl Entries {
             if let Some(entry) = self.page.next() {
                 return Poll::Ready(Some(Ok(entry)));
             }
-            if let Some(fetching) = &mut self.fetching {
-                let fetched = ready!(fetching.as_mut().poll(context));
-                self.fetching = None;
-                match fetched {
-                    Ok(page) => {
-                        (self.page, self.view, self.version) = (page.entries.into_iter(), page.next, page.version);
-                    }
-                    Err(error) => {
-                        self.view = None;
-                        return Poll::Ready(Some(Err(error)));
-                    }
-                }
+            if let Some(error) = self.error.take() {
+                return Poll::Ready(Some(Err(error)));
+            }
+            if self.fetching.is_some() {
+                ready!(self.poll_page(context));
             } else if let Some(view) = self.view {
                 self.fetch(ReadMode::Local, ReadOp::ScanNext { view });
             } else {
                 return Poll::Ready(None);
             }
         }
+    }
+
+    /// Waits for the page that is being fetched, and keeps it or its error.
+    fn poll_page(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        let fetching = self.fetching.as_mut().expect("a page is being fetched");
+        let fetched = ready!(fetching.as_mut().poll(context));
+        self.fetching = None;
+        match fetched {
+            Ok(page) => {
+                self.page = page.entries.into_iter();
+                self.view = page.next;
+                self.version = Some(Ok(page.version));
+            }
+            Err(error) => {
+                self.view = None;
+                self.version.get_or_insert_with(|| Err(error.clone()));
+                self.error = Some(error);
+            }
+        }
+        Poll::Ready(())
     }
 }
 

@@ -147,7 +147,9 @@ impl Bucket {
     /// The errors of that method. Later errors are items of the iterator.
     pub fn scan(&self, scan: Scan) -> Result<Entries, Error> {
         let stream = self.background.wait(self.inner.scan(scan))?;
-        Ok(Entries { stream: Some(stream), chunk: Vec::new().into_iter(), background: Arc::clone(&self.background) })
+        let version = stream.version();
+        let background = Arc::clone(&self.background);
+        Ok(Entries { stream: Some(stream), chunk: Vec::new().into_iter(), version, background })
     }
 
     /// Iterates over changes as they happen: see [`crate::Bucket::watch`].
@@ -228,7 +230,17 @@ pub struct Entries {
     /// `None` once the scan has ended.
     stream: Option<ScanStream>,
     chunk: vec::IntoIter<Entry>,
+    /// The version of the stream, which outlasts it.
+    version: u64,
     background: Arc<BackgroundThread>,
+}
+
+impl Entries {
+    /// Returns the version after which a watch continues: see [`ScanStream::version`]. To ask after
+    /// the last entry, iterate with [`Iterator::by_ref`].
+    pub fn version(&self) -> u64 {
+        self.version
+    }
 }
 
 impl Iterator for Entries {
@@ -239,7 +251,10 @@ impl Iterator for Entries {
             if let Some(entry) = self.chunk.next() {
                 return Some(Ok(entry));
             }
-            match self.background.wait(self.stream.as_mut()?.next_chunk()) {
+            let stream = self.stream.as_mut()?;
+            let chunk = self.background.wait(stream.next_chunk());
+            self.version = stream.version();
+            match chunk {
                 Ok(Some(chunk)) => self.chunk = chunk.entries.into_iter(),
                 Ok(None) => self.stream = None,
                 Err(error) => {

@@ -283,13 +283,8 @@ impl Bucket {
     ///
     /// # Errors
     /// As [`Bucket::scan`] and [`ScanStream::next_chunk`].
-    pub async fn count(&self, mut scan: Scan) -> Result<u64, Error> {
-        scan.request.count_only = true;
-        let (mut chunks, mut count) = (self.scan(scan).await?, 0_u64);
-        while let Some(chunk) = chunks.next_chunk().await? {
-            count = count.saturating_add(chunk.count.unwrap_or(chunk.entries.len() as u64));
-        }
-        Ok(count)
+    pub async fn count(&self, scan: Scan) -> Result<u64, Error> {
+        Ok(self.count_with_version(scan).await?.0)
     }
 }
 
@@ -297,6 +292,7 @@ impl Bucket {
 impl blocking::Bucket {
     blocking_methods! { "Bucket":
         count(scan: Scan) -> u64;
+        count_with_version(scan: Scan) -> (u64, u64);
         get(key: impl Into<Bytes>) -> Option<Entry>;
         get_with(key: impl Into<Bytes>, read: ReadMode) -> Option<Entry>;
         get_many(keys: Vec<Bytes>, read: ReadMode) -> Vec<Option<Entry>>;

@@ -8,7 +8,7 @@
 use crate::bucket::kind_of;
 use crate::history::too_old;
 use crate::proto::{Entry, KeyRange, ScanChunk, ScanRequest};
-use crate::{Client, Code, Error, Scan, transport};
+use crate::{Bucket, Client, Code, Error, Scan, transport};
 use bytes::Bytes;
 use tonic::Streaming;
 
@@ -27,6 +27,8 @@ pub struct ScanStream {
     /// The version at which any node can continue the scan.
     resumable_at: Option<u64>,
     consistent: bool,
+    /// The lowest version of the views so far.
+    version: u64,
     first: Option<ScanChunk>,
     rest: Streaming<ScanChunk>,
     last_key: Option<Bytes>,
@@ -40,12 +42,14 @@ impl ScanStream {
         let (first, rest) = open_view(client, &remaining).await?;
         let client = client.clone();
         let consistent = scan.consistent;
+        let version = first.as_ref().map_or(0, |chunk| chunk.version);
         Ok(ScanStream {
             client,
             remaining,
             reached_limit: false,
             resumable_at: None,
             consistent,
+            version,
             first,
             rest,
             last_key: None,
@@ -112,12 +116,41 @@ impl ScanStream {
     ///
     /// # Errors
     /// As [`ScanStream::next_chunk`].
-    pub async fn collect(mut self) -> Result<Vec<Entry>, Error> {
+    pub async fn collect(self) -> Result<Vec<Entry>, Error> {
+        Ok(self.collect_with_version().await?.0)
+    }
+
+    /// Like [`ScanStream::collect`], and also returns the [version](ScanStream::version) after which
+    /// a watch continues.
+    ///
+    /// ```no_run
+    /// # async fn example(bucket: drey_client::Bucket) -> Result<(), drey_client::Error> {
+    /// use drey_client::{Scan, Watch};
+    ///
+    /// let (flags, version) = bucket.scan(Scan::prefix("flags/")).await?.collect_with_version().await?;
+    /// let changes = bucket.watch(Watch::prefix("flags/").from(version + 1)).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`ScanStream::next_chunk`].
+    pub async fn collect_with_version(mut self) -> Result<(Vec<Entry>, u64), Error> {
         let mut entries = Vec::new();
         while let Some(chunk) = self.next_chunk().await? {
             entries.extend(chunk.entries);
         }
-        Ok(entries)
+        Ok((entries, self.version))
+    }
+
+    /// Returns the version up to which the chunks so far show all writes, even if they have no
+    /// entries. A watch from the next version misses no change.
+    ///
+    /// If the scan has continued in another view, this is the lowest version of its views, so the
+    /// watch can repeat changes that some entries already show. A local scan can continue in an
+    /// older view, so ask after its last chunk.
+    pub fn version(&self) -> u64 {
+        self.version
     }
 
     /// Returns the key of the last entry that was delivered. After an error, a new scan can
@@ -129,6 +162,7 @@ impl ScanStream {
     /// Removes the delivered entries from the remaining request, so that a new view starts after
     /// them.
     fn advance(&mut self, chunk: &ScanChunk) {
+        self.version = self.version.min(chunk.version);
         self.resumable_at = chunk.resumable.then_some(chunk.version);
         let completed = chunk.parts.iter().rfind(|part| !part.more).and_then(|part| part.entry.as_ref());
         let delivered = chunk.entries.last().into_iter().chain(completed).map(|last| &last.key).max();
@@ -163,6 +197,23 @@ impl ScanStream {
             None => "the scan ended before its first entry".to_owned(),
         };
         Error { message: format!("{place}: {}", error.message), ..error }
+    }
+}
+
+impl Bucket {
+    /// Like [`Bucket::count`]. Returns the number of entries, and then the
+    /// [version](ScanStream::version) after which a watch continues.
+    ///
+    /// # Errors
+    /// As [`Bucket::count`].
+    pub async fn count_with_version(&self, mut scan: Scan) -> Result<(u64, u64), Error> {
+        scan.request.count_only = true;
+        let mut chunks = self.scan(scan).await?;
+        let mut count = 0_u64;
+        while let Some(chunk) = chunks.next_chunk().await? {
+            count = count.saturating_add(chunk.count.unwrap_or(chunk.entries.len() as u64));
+        }
+        Ok((count, chunks.version()))
     }
 }
 

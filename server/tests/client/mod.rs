@@ -1,5 +1,6 @@
 //! Tests the client library against fake and real nodes.
 
 mod calls;
+mod listings;
 mod pipelines;
 mod watches;

@@ -6,6 +6,7 @@ mod descriptions;
 mod elements;
 mod history;
 mod keys;
+mod listings;
 mod live;
 mod metrics;
 mod openapi;

@@ -3,11 +3,12 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drey_core::Version;
 use drey_core::internal::{Command, Entry, Page, Reply, Write};
 use drey_core::limits::GET_MANY_KEYS_MAX;
-use drey_core::name::BucketName;
+use drey_core::name::{BucketName, Key};
 use drey_core::operation::Moment;
-use drey_service::internal::scan::{Scan, range, scan_at};
+use drey_service::internal::scan::{Scan, current_version, range, scan_at};
 use drey_service::internal::search::Search;
 use drey_service::internal::{kv, wrong_reply};
 use drey_service::json::values::{JsonData, JsonEntry};
@@ -80,6 +81,9 @@ pub(crate) struct ReadQuery {
 #[derive(Debug, Default, Serialize, JsonSchema)]
 pub(crate) struct Entries {
     entries: Vec<JsonEntry>,
+    /// The reply shows all writes up to this version, so a watch with `from` set to the next version misses no
+    /// change. Each page has a version of its own: watch after the lowest one.
+    version: u64,
     /// With the parameter `at` or `at_version`: the version that was read. Pass it with `next`, to any
     /// node, so that all replies show one state.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,14 +123,20 @@ async fn read_keys(
     if has_range {
         return Err(Refusal::invalid("use either key or a range, not both"));
     }
-    let keys = key.into_iter().map(|PathKey(key)| key).collect();
-    let found = match at {
-        Some(at) => history::entries_at(call, read.into(), bucket, keys, at).await?.1,
-        None => kv::get_many(call, read.into(), bucket, keys).await?,
+    let keys: Vec<Key> = key.into_iter().map(|PathKey(key)| key).collect();
+    let (version, found) = match at {
+        Some(at) => history::entries_at(call, read.into(), bucket, keys, at).await?,
+        None => {
+            // The read of several keys has no version. An earlier one can make a watch repeat a change, but not
+            // miss one.
+            let before = current_version(call, read.into(), bucket.clone(), &keys[0]).await?;
+            let found = kv::get_many(call, read.into(), bucket, keys).await?;
+            (found.iter().flatten().map(|entry| entry.version).fold(before, Version::max), found)
+        }
     };
     let data_bytes = found.iter().flatten().map(Entry::size).sum();
     let entries = found.into_iter().flatten().map(|entry| JsonEntry::of(entry, !keys_only)).collect();
-    Ok(WithData(data_bytes, Json(Entries { entries, ..Entries::default() })))
+    Ok(WithData(data_bytes, Json(Entries { entries, version: version.0, ..Entries::default() })))
 }
 
 async fn read_range(
@@ -160,23 +170,26 @@ async fn read_range(
     let mut pages = scan_at(call, bucket, wanted, at).await?;
     // Take the first page with entries. A page may be empty, because the amount of data that it
     // reads is limited.
-    let Page { entries, next, more, .. } = loop {
+    let Page { entries, version, next, more } = loop {
         match pages.next().await.transpose()? {
             Some((page, _)) if !page.entries.is_empty() || page.next.is_none() => break page,
             Some(_) => {}
-            None => return Ok(WithData(0, Json(Entries::default()))),
+            None => unreachable!("a scan ends with a page that has no successor"),
         }
     };
     let next = entries.last().filter(|_| more || next.is_some()).map(|last| Cursor(last.key.clone()));
     let data_bytes = size_of_all(&entries);
     let entries = entries.into_iter().map(|entry| JsonEntry::of(entry, !query.keys_only)).collect();
-    Ok(WithData(data_bytes, Json(Entries { entries, next, ..Entries::default() })))
+    Ok(WithData(data_bytes, Json(Entries { entries, version: version.0, next, ..Entries::default() })))
 }
 
 /// Takes the steps of a search that fit into one reply.
 async fn search(mut search: Search, count_only: bool, with_values: bool) -> Result<WithData<Json<Entries>>, Refusal> {
     let (began, mut count, mut found, mut next) = (Instant::now(), 0, Vec::new(), None);
+    // A search has at least one step, and all steps have the same version.
+    let mut version = 0;
     while let Some(step) = search.step().await? {
+        version = step.version.0;
         count += step.entries.len() as u64;
         // An entry would keep the memory of its whole page.
         let copy = |entry: Entry| Entry { key: entry.key.to_vec().into(), value: entry.value.to_vec().into(), ..entry };
@@ -188,7 +201,10 @@ async fn search(mut search: Search, count_only: bool, with_values: bool) -> Resu
     }
     let data_bytes = size_of_all(&found);
     let entries = found.into_iter().map(|entry| JsonEntry::of(entry, with_values)).collect();
-    Ok(WithData(data_bytes, Json(Entries { entries, count: count_only.then_some(count), next, at_version: None })))
+    Ok(WithData(
+        data_bytes,
+        Json(Entries { entries, version, count: count_only.then_some(count), next, at_version: None }),
+    ))
 }
 
 fn bytes(parameter: Option<RawBytes>) -> Option<Bytes> {

@@ -32,8 +32,8 @@ pub(crate) struct WatchQuery {
     start: Option<RawBytes>,
     /// Only keys before this one.
     end: Option<RawBytes>,
-    /// The first version to send. The default are the changes from now on. Without history, nodes
-    /// only keep recent changes. If some are missing, the error is `compacted`.
+    /// The first version to send, such as the one after the `version` of a listing. The default are the changes
+    /// from now on. Without history, nodes only keep recent changes. If some are missing, the error is `compacted`.
     from: Option<u64>,
     /// Sends the previous entries as well, as far as the node has kept them.
     #[serde(default)]

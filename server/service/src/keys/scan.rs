@@ -10,10 +10,10 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use drey_core::internal::{Operation, Page, ReadOp, Reply};
-use drey_core::name::{BucketName, KeyRange};
+use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{Moment, ReadMode};
 use drey_core::placement::group_of;
-use drey_core::{Error, GroupId, ViewId};
+use drey_core::{Error, GroupId, Version, ViewId};
 use drey_io::runtime;
 use futures_lite::Stream;
 
@@ -90,6 +90,24 @@ pub async fn scan_elements<B: Backend>(
     position: u64,
 ) -> Result<Pages<B>, Error> {
     start(call, group_of(&bucket, call.groups()), mode, ReadOp::Elements { bucket, range, position }).await
+}
+
+/// Returns the version that a scan of the bucket would have now. The caller only needs the permission to read `key`.
+pub async fn current_version<B: Backend>(
+    call: &Call<B>,
+    mode: ReadMode,
+    bucket: BucketName,
+    key: &Key,
+) -> Result<Version, Error> {
+    let group = group_of(&bucket, call.groups());
+    // The scan of an empty range reads no entry and keeps no view, so it need not wait for the client's other scans.
+    let range = KeyRange { start: Some(key.as_bytes().clone()), end: Some(key.as_bytes().clone()) };
+    let read = ReadOp::Scan { bucket, range, limit: 1, reverse: false, keys_only: true };
+    let part = call.new_part(call.left_ms());
+    match part.ask(Operation::Read(group, mode, read)).await? {
+        Reply::Page(page) => Ok(page.version),
+        other => Err(wrong_reply(&other)),
+    }
 }
 
 async fn start<B: Backend>(call: &Call<B>, group: GroupId, mode: ReadMode, first: ReadOp) -> Result<Pages<B>, Error> {
