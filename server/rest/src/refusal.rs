@@ -36,7 +36,7 @@ enum Retry {
     No,
     /// Nothing was changed.
     Yes,
-    /// Yes, if a repetition has no second effect: for a read, or a write with an idempotency key.
+    /// Yes, if a repetition has no second effect: for a read, or a write with an idempotency key or a session.
     IfRepeatable,
 }
 
@@ -136,8 +136,10 @@ impl Refusal {
         request: &Parts,
         count: impl FnOnce(Bytes) -> Outgoing,
     ) -> Response<Full<Outgoing>> {
-        let is_repeatable =
-            matches!(request.method, Method::GET | Method::HEAD) || request.headers.contains_key(IDEMPOTENCY_KEY);
+        let mut parameters = request.uri.query().unwrap_or_default().split('&');
+        let is_repeatable = matches!(request.method, Method::GET | Method::HEAD)
+            || request.headers.contains_key(IDEMPOTENCY_KEY)
+            || parameters.any(|parameter| parameter.starts_with("session="));
         let retry = self.retry == Retry::Yes || (self.retry == Retry::IfRepeatable && is_repeatable);
         let error = ErrorDetails { code: self.code, message: &self.message, retry };
         let mut response = Response::new(Full::new(count(json(&ErrorBody { error }))));
@@ -214,5 +216,17 @@ mod tests {
         assert_eq!(retry(Method::PUT, Some("order-7"), Error::OutcomeUnknown), (504, true));
         assert_eq!(retry(Method::PUT, None, Error::NoLeader), (503, true));
         assert_eq!(retry(Method::GET, None, Error::invalid("no")), (400, false));
+    }
+
+    #[test]
+    fn a_write_in_a_session_may_be_retried_after_an_unknown_outcome() {
+        let (head, ()) = http::Request::post("/txn?sequence=1&session=7").body(()).unwrap().into_parts();
+        let mut text = Bytes::new();
+        Refusal::from(Error::OutcomeUnknown).into_response(&head, |error| {
+            text = error.clone();
+            Outgoing::uncounted(error)
+        });
+        let json: serde_json::Value = serde_json::from_slice(&text).unwrap();
+        assert_eq!(json["error"]["retry"], true);
     }
 }

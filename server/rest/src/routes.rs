@@ -15,7 +15,7 @@ use matchit::Router;
 
 use crate::calls::{
     batches, buckets, cluster, collections, dashboard, descriptions, history, keys, live, metrics, node, overview,
-    probes, ranges, roles, simple, snapshots, tokens, watch,
+    probes, ranges, roles, sessions, simple, snapshots, tokens, watch,
 };
 use crate::events::ReplyBody;
 use crate::openapi::Document;
@@ -97,6 +97,7 @@ modules! {
     Keys: keys;
     Ranges: ranges;
     Batches: batches;
+    Sessions: sessions;
     Buckets: buckets;
     History: history;
     Collections: collections;

@@ -12,5 +12,6 @@ mod metrics;
 mod openapi;
 mod ranges;
 mod refused;
+mod sessions;
 mod watch;
 mod wire;

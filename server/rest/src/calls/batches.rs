@@ -7,6 +7,7 @@ use drey_service::internal::{consul, kv, wrong_reply};
 use drey_service::json::batches::{Batch, BatchResults, Txn, TxnResults, result_bytes};
 
 use super::buckets::{BucketPath, IdempotencyHeader};
+use super::sessions::SessionQuery;
 use crate::answer::{Json, WithData};
 use crate::body::JsonBody;
 use crate::refusal::Refusal;
@@ -22,9 +23,10 @@ calls! {
 
 pub(crate) async fn batch(
     call: &Call,
-    input: Input<BucketPath, (), IdempotencyHeader, JsonBody<Batch>>,
+    input: Input<BucketPath, SessionQuery, IdempotencyHeader, JsonBody<Batch>>,
 ) -> Result<WithData<Json<BatchResults>>, Refusal> {
-    let Input { path: BucketPath { bucket }, body: JsonBody(batch), id, .. } = input;
+    let Input { path: BucketPath { bucket }, query, body: JsonBody(batch), id, .. } = input;
+    let id = query.write_id(id)?;
     let write = Write::try_from(batch)?.into();
     match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
         Reply::Batch { version, results } => {
@@ -36,9 +38,10 @@ pub(crate) async fn batch(
 
 pub(crate) async fn txn(
     call: &Call,
-    input: Input<BucketPath, (), IdempotencyHeader, JsonBody<Txn>>,
+    input: Input<BucketPath, SessionQuery, IdempotencyHeader, JsonBody<Txn>>,
 ) -> Result<WithData<Json<TxnResults>>, Refusal> {
-    let Input { path: BucketPath { bucket }, body: JsonBody(txn), id, .. } = input;
+    let Input { path: BucketPath { bucket }, query, body: JsonBody(txn), id, .. } = input;
+    let id = query.write_id(id)?;
     let flags_of_version = txn.flags_of_version.map(drey_core::Version);
     let command = Command { bucket: bucket.0, id, write: Write::try_from(txn)?.into() };
     let reply = match flags_of_version {

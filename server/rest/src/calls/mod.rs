@@ -15,6 +15,7 @@ pub(crate) mod overview;
 pub(crate) mod probes;
 pub(crate) mod ranges;
 pub(crate) mod roles;
+pub(crate) mod sessions;
 pub(crate) mod simple;
 pub(crate) mod snapshots;
 pub(crate) mod tokens;

@@ -236,6 +236,12 @@ fn batches() -> Vec<Input> {
         to("POST /v1/buckets/{bucket}/batch").body(many_gets).input("many operations").refused("too many elements"),
         txn().body(json!({ "compare": exists })).input("comparisons of large values").refused("compared keys"),
         txn().body(json!({ endless(): 1 })).input("an endless field").refused("unknown field"),
+        to("POST /v1/buckets/{bucket}/sessions").input("a large bucket"),
+        txn()
+            .query(format!("session={MAX}&sequence={MAX}"))
+            .body(json!({"success": [{"get": "large/0"}]}))
+            .input("the last write of the last session")
+            .refused("session"),
     ]
 }
 
