@@ -158,3 +158,17 @@ fn the_reference_is_up_to_date() {
         assert!(present.is_ok_and(|present| present == page.text()), "{next}");
     }
 }
+
+/// The acceptance test runs the code on the page, and the linters check the files.
+#[test]
+fn the_page_of_recipes_shows_their_files() {
+    let page = std::fs::read_to_string(repository().join("docs/recipes.md")).unwrap();
+    for recipe in ["failover", "retry", "lock", "mirror"] {
+        for (extension, language) in [("py", "python"), ("mjs", "js")] {
+            let path = format!("recipes/{recipe}.{extension}");
+            let code = std::fs::read_to_string(repository().join("docs").join(&path)).unwrap();
+            let block = format!("({path}):\n\n```{language}\n{code}```\n");
+            assert!(page.contains(&block), "docs/recipes.md and docs/{path} differ: change both");
+        }
+    }
+}
