@@ -94,7 +94,7 @@ impl Store for LockStore {
     async fn last(&self, range: Range<Bytes>) -> Result<Last, Error> {
         let mut entries = self.bucket.scan(Scan::range(range).reverse(true).limit(1));
         let entry = entries.next().await.transpose()?.map(|entry| (entry.key, entry.value));
-        Ok(Last { entry, version: entries.version().0 })
+        Ok(Last { entry, version: entries.version().await?.0 })
     }
 
     async fn put(&self, put: Put, version: Option<u64>) -> Result<Option<u64>, Error> {

@@ -40,15 +40,8 @@ impl Store for LockStore {
 
     async fn last(&self, range: Range<Bytes>) -> Result<Last, Error> {
         let scan = Scan::range(KeyRange::between(range.start, range.end)).reverse(true).limit(1);
-        let mut chunks = self.0.scan(scan).await?;
-        let mut last = Last { entry: None, version: 0 };
-        while last.entry.is_none()
-            && let Some(chunk) = chunks.next_chunk().await?
-        {
-            let entry = chunk.entries.into_iter().next().map(|entry| (entry.key, entry.value));
-            last = Last { entry, version: chunk.version };
-        }
-        Ok(last)
+        let (mut entries, version) = self.0.scan(scan).await?.collect_with_version().await?;
+        Ok(Last { entry: entries.pop().map(|entry| (entry.key, entry.value)), version })
     }
 
     async fn put(&self, put: Put, version: Option<u64>) -> Result<Option<u64>, Error> {
