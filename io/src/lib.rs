@@ -127,6 +127,8 @@ pub mod internal {
     pub use crate::node::key_counts::{KeyCount, recent_count};
     pub use crate::node::program_state::state_of;
     pub use crate::node::readiness::{Obstacle, ReplicaReadiness};
+    #[cfg(feature = "join")]
+    pub use crate::node::rehearsal::rehearse_start;
     pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;
     pub use crate::released::{names_full_disk, remedy_in};

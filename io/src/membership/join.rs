@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use drey_client::Code;
 use drey_client::proto::{self, JoinRequest, JoinResponse};
+use drey_core::system::{check_address, check_name};
 use drey_core::wire::format::FORMAT;
 use futures_lite::future::block_on;
 use thiserror::Error as ThisError;
@@ -24,6 +25,7 @@ use crate::files::identity::{
 use crate::net::listener::BoundListener;
 use crate::net::resolve::{reachable_at, resolve};
 use crate::node::Node;
+use crate::node::start::check_engine_and_shards;
 
 /// How long a node tries to join a cluster. All members may be starting.
 const JOIN_WITHIN: Duration = Duration::from_secs(60);
@@ -146,18 +148,38 @@ impl Node {
                 )));
             }
             DataDir::Empty(incarnation) => {
-                let listen = config.listen_address().map_err(StartError::Invalid)?;
-                let request = JoinRequest { cluster: cluster.to_owned(), ..request(&config, listen, incarnation)? };
-                let seeds = others(listen, &request, seeds)?;
+                let Application { listen, request, seeds, auth } = Application::prepare(&config, seeds, incarnation)?;
+                let request = JoinRequest { cluster: cluster.to_owned(), ..request };
                 // A node that cannot start must not become a member.
-                from_config::trust(&config, listen)?;
                 drop(listen.map(BoundListener::bind).transpose().map_err(StartError::from)?);
-                let auth = (startup_client::credentials(&config)?, config.insecure);
                 let answer = startup_client::run(|| ask(&seeds, &auth, request, within, tell))?;
                 config.joined = Some(joined(answer, incarnation, past));
             }
         }
         Ok(Node::start_blocking(config)?)
+    }
+}
+
+/// What a new node needs to ask a cluster to accept it.
+pub(crate) struct Application {
+    listen: Option<SocketAddr>,
+    request: JoinRequest,
+    seeds: Vec<String>,
+    auth: ClientAuth,
+}
+
+impl Application {
+    /// Fails if the settings would let the node neither join nor start afterwards. Sends nothing.
+    pub(crate) fn prepare(config: &Config, seeds: &[String], incarnation: u64) -> Result<Application, JoinError> {
+        check_engine_and_shards(config)?;
+        let listen = config.listen_address().map_err(StartError::Invalid)?;
+        let request = request(config, listen, incarnation)?;
+        let seeds = others(listen, &request, seeds)?;
+        from_config::trust(config, listen)?;
+        let auth = (startup_client::credentials(config)?, config.insecure);
+        // A client checks its addresses when it is created, and connects only for a call.
+        startup_client::client(&seeds, &auth)?;
+        Ok(Application { listen, request, seeds, auth })
     }
 }
 
@@ -173,6 +195,10 @@ fn request(config: &Config, listen: Option<SocketAddr>, incarnation: u64) -> Res
     let lacks_address = |address: &SocketAddr| address.ip().is_unspecified() || address.port() == 0;
     if address.parse().is_ok_and(|address| lacks_address(&address)) {
         return invalid(format!("other nodes cannot connect to {name} at {address}: set --advertise"));
+    }
+    // Each member would refuse the request for these reasons.
+    if let Err(error) = check_name(&name).and_then(|()| check_address(&address)) {
+        return invalid(error.to_string());
     }
     let (cluster, non_voting) = (String::new(), config.non_voting);
     Ok(JoinRequest { name, address, incarnation, cluster, non_voting, format: FORMAT.into() })

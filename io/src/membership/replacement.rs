@@ -40,15 +40,28 @@ impl Repair {
         if Identity::of(&config.data_dir)?.is_some() && !initial_members::is_without_data(config)? {
             return Ok(None);
         }
-        let founders = config.initial_members.iter().filter(|founder| founder.name != name);
-        let founders = founders.map(|founder| &founder.address);
-        let others: Vec<String> = config.join.iter().chain(&config.peers).chain(founders).cloned().collect();
+        let others = addresses_to_ask(config);
         let auth = (startup_client::credentials(config).map_err(JoinError::from)?, config.insecure);
         let Some((status, former)) = startup_client::run(|| find(others.clone(), name, &auth))? else {
             return Ok(None);
         };
         Ok(Some(Repair::replace_member(config, &status, &former, others)?))
     }
+}
+
+/// Returns the addresses at which the settings expect other members.
+fn addresses_to_ask(config: &Config) -> Vec<String> {
+    let founders = config.initial_members.iter().filter(|founder| Some(&founder.name) != config.name.as_ref());
+    let founders = founders.map(|founder| &founder.address);
+    config.join.iter().chain(&config.peers).chain(founders).cloned().collect()
+}
+
+/// Fails if [`Repair::of_lost_disk`] would refuse one of the addresses in the settings. Sends nothing.
+pub(crate) fn check_addresses(config: &Config) -> Result<(), JoinError> {
+    for address in addresses_to_ask(config) {
+        startup_client::client(&[address], &(None, config.insecure))?;
+    }
+    Ok(())
 }
 
 impl Node {

@@ -9,6 +9,8 @@ pub(crate) mod program;
 pub(crate) mod program_state;
 pub(crate) mod quorum_error;
 pub(crate) mod readiness;
+#[cfg(feature = "join")]
+pub(crate) mod rehearsal;
 pub(crate) mod roster;
 pub(crate) mod sessions;
 mod shard_count;

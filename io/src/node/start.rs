@@ -49,15 +49,10 @@ use crate::threads::mailbox::mailbox;
 /// How long the start of a new single node waits for its election.
 const FORMAT_WITHIN: Duration = Duration::from_secs(1);
 
-/// Starts a node that does not have to join a cluster first.
+/// Starts a node that does not have to join a cluster first. `rehearsal` repeats each step that judges the settings.
 pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, StartError> {
-    if let Some(engine) = config.engine.filter(|engine| config.in_memory && *engine != Engine::Memory) {
-        return Err(StartError::Invalid(format!("a node in memory cannot have the engine {engine}")));
-    }
+    check_engine_and_shards(&config)?;
     let shards = config.shard_count();
-    if shards == 0 || shards > 256 {
-        return Err(StartError::Invalid(format!("--shards must be from 1 to 256, not {shards}")));
-    }
     directories::prepare(&config)?;
     directories::warn_if_exposed(&config);
     #[cfg(feature = "join")]
@@ -159,6 +154,17 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
     log_runtime(&handle.shared.runtime);
     let running = Running { listener, executors, storage_threads, _maintenance: maintenance, lock };
     Ok(Node { handle, address, running: Some(running) })
+}
+
+/// Refuses an engine or a number of shards that no node can have.
+pub(crate) fn check_engine_and_shards(config: &Config) -> Result<(), StartError> {
+    if let Some(engine) = config.engine.filter(|engine| config.in_memory && *engine != Engine::Memory) {
+        return Err(StartError::Invalid(format!("a node in memory cannot have the engine {engine}")));
+    }
+    if let Some(shards) = config.shards.filter(|shards| !(1..=256).contains(shards)) {
+        return Err(StartError::Invalid(format!("--shards must be from 1 to 256, not {shards}")));
+    }
+    Ok(())
 }
 
 /// Serves clients on a further port. It refuses members, so that a firewall can open it to others.

@@ -15,7 +15,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::holder::Holder;
 use crate::keyring::{PEER_PROTOCOL, TlsError, provider};
-use crate::pem_files::{read_certificates, read_file, read_own, unreadable};
+use crate::pem_files::{read_certificates, read_file, read_key, read_own, unreadable};
 
 /// The maximum size of the list of CA names that clients get, in bytes.
 const CA_NAMES_BYTES_MAX: usize = 16 << 10;
@@ -167,6 +167,14 @@ impl CertificateFiles {
     /// Returns whether no file is named.
     pub fn is_empty(&self) -> bool {
         *self == CertificateFiles::default()
+    }
+
+    /// Reads each file by itself, for settings that do not name all of them yet.
+    #[doc(hidden)]
+    pub fn read_each(&self) -> Result<(), TlsError> {
+        self.certificate.as_deref().map(read_certificates).transpose()?;
+        self.key.as_deref().map(read_key).transpose()?;
+        CertificateFiles { ca: self.ca.clone(), ..CertificateFiles::default() }.read().map(drop)
     }
 
     fn fingerprint(&self) -> Result<Fingerprint, TlsError> {

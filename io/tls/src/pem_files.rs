@@ -26,7 +26,7 @@ pub(crate) fn read_own(
     Ok((chain, key))
 }
 
-fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+pub(crate) fn read_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let file = read_file(path)?;
     PrivateKeyDer::from_pem_slice(&file).map_err(|error| match String::from_utf8_lossy(&file) {
         text if text.contains("ENCRYPTED") => unreadable(path, &"its key needs a password: openssl pkey removes that"),

@@ -62,6 +62,7 @@ pub use shell::shell;
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::config::startup::Startup;
     pub use crate::config::stray_variables::stray_variables;
     pub use crate::options::failover::FailoverArgs;
     pub use crate::options::settings::Settings;

@@ -11,20 +11,17 @@ mod reload;
 mod remedy;
 mod stopper;
 
-use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use drey_cli::internal::Settings;
-use drey_cli::{CommonArgs, Engine, Exit, Failure, Runtime, StartArgs, read_token};
+use drey_cli::internal::{Settings, Startup};
+use drey_cli::{CommonArgs, Exit, Failure, StartArgs};
 use drey_core::printable::printable;
-use drey_io::runtime::{RuntimeChoice, RuntimeKind};
 use drey_io::{
-    AcceptedInvitation, AnonymousClients, Config, EndError, FoundingMember, JoinAttempt, JoinError, Node, NodeFiles,
-    Repair, RepairAttempt, RepairError, StartError, directories, has_space_to_start, is_disk_space_low,
+    AcceptedInvitation, Config, ConnectionHandler, EndError, JoinAttempt, JoinError, Node, NodeFiles, Repair,
+    RepairAttempt, RepairError, StartError, directories, has_space_to_start, is_disk_space_low,
 };
 use drey_service::{Budgets, logging};
-use drey_tls::ClusterSecret;
 
 use crate::listen;
 use announcement::announce;
@@ -77,16 +74,11 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
     if args.requires_tls13 {
         drey_tls::internal::require_tls13();
     }
-    let mut config = match config(args, common, &budgets) {
-        Ok(config) => config,
-        Err(why) => return report_refusal(&why, (Exit::Usage, "drey start --help".to_owned())),
+    let Startup { mut config, admin_token } = match Startup::of(args, common) {
+        Ok(startup) => startup,
+        Err(failure) => return report(&failure),
     };
-    let admin_token = match args.admin_token_file.as_deref().map(read_admin_token).transpose() {
-        Ok(token) => token,
-        Err(why) => {
-            return report_refusal(&why, (Exit::Usage, "drey secret > FILE, which makes a good token".to_owned()));
-        }
-    };
+    config.on_connection = Some(connection_handler(args, Arc::clone(&budgets)));
     if let Err((why, remedy)) = recover::decide(args, &config) {
         return report_refusal(&why, remedy);
     }
@@ -308,71 +300,23 @@ fn log_join_attempt(attempt: &JoinAttempt) {
     logging::print(Level::INFO, &printable(&attempt.to_string(), ATTEMPT_CHARS_MAX));
 }
 
-/// Reads the token of the first administrator. It must be as hard to guess as a generated one.
-fn read_admin_token(path: &Path) -> Result<String, String> {
-    let token = read_token(path)?;
-    match ClusterSecret::new(&token) {
-        Ok(_) => Ok(token),
-        Err(_) => Err(format!("the token in {} could be guessed: it needs at least 43 characters", path.display())),
-    }
-}
-
 fn report_refusal(why: &str, (exit, next): (Exit, String)) -> Exit {
-    logging::print(Level::ERROR, &Failure::new(exit, "the node cannot run", why, next).to_string());
-    exit
+    report(&Failure::new(exit, "the node cannot run", why, next))
 }
 
-fn config(args: &Settings, common: &CommonArgs, budgets: &Arc<Budgets>) -> Result<Config, String> {
-    if args.name.is_none() && !args.initial_members.is_empty() {
-        return Err("--initial-members needs --name, the name of this node in the list".to_owned());
-    }
-    let members = args
-        .initial_members
-        .iter()
-        .map(|member| FoundingMember { name: member.name.clone(), address: member.address.clone() })
-        .collect();
-    let budgets = Arc::clone(budgets);
-    let failover = &args.failover;
+fn report(failure: &Failure) -> Exit {
+    logging::print(Level::ERROR, &failure.to_string());
+    failure.exit
+}
+
+/// Returns the function that serves the connections of clients.
+fn connection_handler(args: &Settings, budgets: Arc<Budgets>) -> ConnectionHandler {
     let extras = listen::Extras {
         reload: Some(|| Box::pin(reload())),
         metrics_port: args.metrics_port,
-        redis_ports: [failover.sentinel_port, failover.cluster_port],
+        redis_ports: [args.failover.sentinel_port, args.failover.cluster_port],
     };
-    // The settings that can change while the node runs are set before each start: see `set_live`.
-    Ok(Config {
-        name: args.name.clone(),
-        listen: Some(args.listen.clone()),
-        advertise: args.advertise.clone(),
-        peers: args.peers.clone(),
-        non_voting: args.non_voting,
-        log_dir: args.log_dir.clone(),
-        engine: args.engine.map(|engine| match engine {
-            Engine::Lsm => drey_io::Engine::Lsm,
-            Engine::Btree => drey_io::Engine::Btree,
-            Engine::Memory => drey_io::Engine::Memory,
-        }),
-        runtime: match args.runtime {
-            Runtime::Auto => RuntimeChoice::Auto,
-            Runtime::IoUring => RuntimeChoice::Only(RuntimeKind::IoUring),
-            Runtime::Epoll => RuntimeChoice::Only(RuntimeKind::Epoll),
-        },
-        watch_memory: args.watch_memory,
-        connections_max: args.max_connections.map(|max| usize::try_from(max.get()).unwrap_or(usize::MAX)),
-        shards: args.shards.map(Into::into),
-        groups: args.groups.map(Into::into),
-        initial_members: members,
-        cluster_secret: common.secret.source(),
-        certificates: common.tls.files(),
-        plaintext_clients: args.allow_plaintext,
-        anonymous_clients: match (args.allow_anonymous, &args.admin_token_file) {
-            (true, _) => AnonymousClients::Allowed,
-            (false, Some(_)) => AnonymousClients::Refused,
-            (false, None) => AnonymousClients::IfLocal,
-        },
-        insecure: args.insecure,
-        on_connection: Some(Arc::new(move |handle, stream, admitted| {
-            Box::pin(listen::serve_with(handle, extras, Arc::clone(&budgets), stream, admitted))
-        })),
-        ..Config::new(&args.data_dir)
+    Arc::new(move |handle, stream, admitted| {
+        Box::pin(listen::serve_with(handle, extras, Arc::clone(&budgets), stream, admitted))
     })
 }

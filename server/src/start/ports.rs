@@ -9,15 +9,9 @@ use drey_io::listener::{BindError, BoundListener, Listener};
 /// Returns their listeners. They have the host of `--listen`, because that decides whether the node serves
 /// clients without a token.
 pub(super) fn open(node: &Node, args: &Settings) -> Result<Vec<Listener>, String> {
-    let failover = args.failover.clone();
-    let ports = [
-        ("--sentinel-port", failover.sentinel_port),
-        ("--redis-cluster-port", failover.cluster_port),
-        ("--metrics-port", args.metrics_port),
-    ];
     let mut listeners = Vec::new();
-    for (option, port) in ports {
-        let Some((port, main)) = port.zip(node.address()) else { continue };
+    for (option, port) in args.further_ports() {
+        let Some(main) = node.address() else { continue };
         let bound = BoundListener::bind(SocketAddr::new(main.ip(), port)).map_err(|error| match error {
             BindError::AddressInUse(address) => format!("the address {address} is in use: choose another {option}"),
             error => error.to_string(),

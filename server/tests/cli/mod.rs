@@ -1,6 +1,7 @@
 //! Tests the `drey` command, as people and scripts use it.
 
 mod commands;
+mod config_check;
 mod contexts;
 mod copies;
 mod endless_input;

@@ -11,6 +11,7 @@ use serde::Serialize;
 
 use super::example::{self, Language};
 use super::file::FileError;
+use super::rehearsal::{Machine, rehearse};
 use super::{ConfigFile, Origin, Table};
 use crate::access::secret;
 use crate::output::Output;
@@ -24,7 +25,10 @@ pub enum ConfigCommand {
     /// It takes the options of `drey start`, and prints what a node would use that is started with
     /// them here.
     Show(Box<StartArgs>),
-    /// Check a configuration file, and that the files which it names exist
+    /// Check a configuration file, and the files that it names
+    ///
+    /// It refuses what `drey start` would refuse for a new node, whatever options were added. It opens no port, and
+    /// leaves the data directory alone.
     Check(CheckFileArgs),
     /// Print an example of a configuration file, with all settings
     Example(ExampleArgs),
@@ -43,7 +47,7 @@ pub enum ConfigCommand {
 pub struct CheckFileArgs {
     /// The file; its name ends in .toml, .yaml or .yml
     file: PathBuf,
-    /// Do not look for the files that it names, because they are on another machine
+    /// Do not look for the files and hosts that it names, because the node runs on another machine
     #[arg(long)]
     no_files: bool,
 }
@@ -133,6 +137,15 @@ fn check(
         let next = "drey config check FILE as the node's user and in its directory; elsewhere, with --no-files";
         return Err(Failure::usage(&what, &unreadable.join("\n"), next));
     }
+    let machine = if *no_files { Machine::Other } else { Machine::This };
+    rehearse(&file, table, machine).map_err(|why| {
+        let what = format!("a new node would not start with {}", path.display());
+        let failure = Failure::usage(&what, &why, "drey start --help, which explains each setting");
+        match machine {
+            Machine::This => failure.or("the same command with --no-files, if the node runs on another machine"),
+            Machine::Other => failure,
+        }
+    })?;
     let checked = Checked { file: path.display().to_string(), settings: file.values.len() };
     if output.is_json() {
         return Ok(output.json(&checked)?);

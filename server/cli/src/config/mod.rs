@@ -11,6 +11,7 @@
 //! - [`mod@file`] reads a configuration file, whose [`syntax`] is TOML or YAML, and finds its errors;
 //! - [`variables`] prepares the environment variables, and finds an invalid one;
 //! - [`origins`] knows the source of each value, and compares two configurations;
+//! - [`startup`] turns the settings into those of a node, and [`rehearsal`] tries that with a file;
 //! - [`example`] generates example files and the reference;
 //! - [`command`] is `drey config`.
 
@@ -18,6 +19,8 @@ pub(crate) mod command;
 pub mod example;
 pub mod file;
 pub mod origins;
+mod rehearsal;
+pub(crate) mod startup;
 pub(crate) mod stray_variables;
 mod syntax;
 pub mod table;

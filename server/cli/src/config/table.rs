@@ -40,6 +40,11 @@ impl Table {
         Table { start: start.mut_args(without_variables) }
     }
 
+    /// Returns the definition of `drey start`, which reads no variables.
+    pub(super) fn start_command(&self) -> Command {
+        self.start.clone()
+    }
+
     /// Returns all settings.
     pub fn settings(&self) -> impl Iterator<Item = Setting<'_>> {
         let start = &self.start;

@@ -75,6 +75,18 @@ impl From<StartArgs> for Settings {
     }
 }
 
+impl Settings {
+    /// Returns the ports that the node opens beside that of `--listen`, with their options.
+    pub fn further_ports(&self) -> impl Iterator<Item = (&'static str, u16)> {
+        let ports = [
+            ("--sentinel-port", self.failover.sentinel_port),
+            ("--redis-cluster-port", self.failover.cluster_port),
+            ("--metrics-port", self.metrics_port),
+        ];
+        ports.into_iter().filter_map(|(option, port)| Some((option, port?)))
+    }
+}
+
 impl Deref for Settings {
     type Target = StartArgs;
 
