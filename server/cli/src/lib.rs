@@ -9,6 +9,7 @@
 //! - [`keys`], [`buckets`], [`history`], [`backup`], [`cluster`], [`access`] and [`live`] have the
 //!   commands, by subject, and [`offline`] those for the files of a stopped node;
 //! - [`mod@shell`], `top` and [`demo`] are interactive;
+//! - [`habits`] notices commands that are meant as for etcdctl, Consul or redis-cli;
 //! - [`output`] prints results and errors, and [`child`] runs the user's commands.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -24,6 +25,7 @@ pub mod config;
 mod context;
 mod contexts;
 pub mod demo;
+mod habits;
 mod history;
 mod keys;
 pub mod limited_input;

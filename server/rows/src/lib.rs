@@ -101,6 +101,11 @@ trait Parser {
     fn flags(&self) -> Option<u64> {
         None
     }
+
+    /// Returns whether the rows so far are an export of etcdctl.
+    fn is_of_etcd(&self) -> bool {
+        false
+    }
 }
 
 /// The rows of a file.
@@ -135,6 +140,12 @@ impl<'a> Rows<'a> {
     #[doc(hidden)]
     pub fn flags(&self) -> Option<u64> {
         self.parser.flags()
+    }
+
+    /// Returns whether the rows so far are an export of etcdctl.
+    #[doc(hidden)]
+    pub fn is_of_etcd(&self) -> bool {
+        self.parser.is_of_etcd()
     }
 
     /// Says what was recognized. It is certain only after the last row.

@@ -6,6 +6,7 @@ mod contexts;
 mod copies;
 mod endless_input;
 mod files;
+mod habits;
 mod history;
 mod locks;
 mod moves;

@@ -80,7 +80,7 @@ fn a_snapshot_for_etcd_returns_with_its_revisions_and_leases() {
     std::fs::write(directory.path().join("cut"), &file[..file.len() - 1]).unwrap();
     std::fs::write(directory.path().join("whole"), file).unwrap();
     assert!(run("import copy cut").err.contains("cut off"));
-    assert_eq!(run("import copy whole").done().json()["revision"], 4);
+    assert_eq!(run("import copy whole").noted(&["a token whose grants name `copy`"]).json()["revision"], 4);
     let mut keys = |headers| {
         http.request("POST /v3/kv/range", headers, r#"{"key":"AA==","range_end":"AA=="}"#).json(200)["kvs"].clone()
     };

@@ -50,7 +50,7 @@ impl Site {
 #[test]
 fn no_unserved_call_looks_like_an_empty_result() {
     let site = Site::start();
-    site.run("create consul").done();
+    site.run("create consul").noted(&["drey history consul --keep"]);
     let refused = site.call("GET /v1/kv/a", "");
     assert!(refused.status == 500 && refused.text().contains("drey history consul --keep"), "{}", refused.text());
     site.run("history consul --keep 1h").done();

@@ -8,7 +8,8 @@ use super::Site;
 fn an_import_keeps_flags_and_says_if_clients_would_not_see_it() {
     let source = Site::start();
     source.home.write("keys.json", json!([{"key": "app/a", "flags": u64::MAX, "value": "Ymx1ZQ=="}]).to_string());
-    assert!(source.run("import keys.json").done().text().contains("Consul's clients do not see"));
+    let misplaced = source.run("import keys.json").noted(&["drey import consul keys.json"]);
+    assert!(misplaced.text().contains("Consul's clients do not see"));
     assert_eq!(source.run("import consul keys.json").done().json()["notes"], json!([]));
 
     let target = Site::start();

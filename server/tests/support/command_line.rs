@@ -28,6 +28,16 @@ impl CommandResult {
         self
     }
 
+    /// Asserts success, with a note on stderr that contains these words.
+    pub(crate) fn noted(self, words: &[&str]) -> CommandResult {
+        assert_eq!(self.code, Some(0), "{self:?}");
+        assert!(self.err.starts_with("note: "), "{self:?}");
+        for word in words {
+            assert!(self.err.contains(word), "no {word:?} in {self:?}");
+        }
+        self
+    }
+
     /// Asserts a failure with this exit code. The error must have a reason and a suggestion, and
     /// contain these words. Stdout must be empty.
     pub(crate) fn failed(self, code: i32, words: &[&str]) -> CommandResult {

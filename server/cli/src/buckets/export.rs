@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use clap::Args;
 use drey_client::{Code, Error, Scan};
 use drey_core::archive;
@@ -19,10 +20,12 @@ use serde::{Deserialize, Serialize};
 use super::checkpoint;
 use super::export_format::{Format, FormatName, RowFormat, is_gzip};
 use super::export_rdb::RdbExport;
+use crate::habits::elsewhere::Sought;
+use crate::habits::words;
 use crate::keys::key_path::implied_bucket;
 use crate::output::file::OutputFile;
 use crate::output::progress::Progress;
-use crate::output::shell_word;
+use crate::output::{note, shell_word};
 use crate::{Context, Exit, Failure};
 
 /// How often the progress is saved. Before that, the file is synced to disk.
@@ -61,16 +64,33 @@ struct Checkpoint {
 }
 
 pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<(), Failure> {
+    refuse_surprises(context, &args).await?;
+    let bucket = args.bucket.as_deref().unwrap_or(implied_bucket()).to_owned();
+    let file = args.file.as_os_str().as_encoded_bytes();
+    let of_prefix = if args.bucket.is_none() { words::prefix_for_file(context, &bucket, file).await } else { None };
+    let exported = match Format::of(args.format, &args.file) {
+        Format::Rows(format) => export_rows(context, args, format).await,
+        Format::Rdb(dialect) => export_rdb(context, args, dialect).await,
+    };
+    let keys = match exported {
+        Ok(keys) => keys,
+        Err(failure) => return Err(failure.with(of_prefix)),
+    };
+    context.output.finish()?;
+    if keys == 0 && of_prefix.is_none() {
+        note::report(words::empty_range(context, "export {} FILE", &bucket, Sought::prefix(Bytes::new())).await);
+    }
+    note::report(of_prefix);
+    Ok(())
+}
+
+/// Returns the number of keys in the file.
+async fn export_rows(context: &mut Context, args: ExportArgs, format: RowFormat) -> Result<u64, Failure> {
     #[derive(Serialize)]
     struct Exported<'a> {
         bucket: &'a str,
         rows: u64,
     }
-    refuse_surprises(context, &args).await?;
-    let format = match Format::of(args.format, &args.file) {
-        Format::Rows(format) => format,
-        Format::Rdb(dialect) => return export_rdb(context, args, dialect).await,
-    };
     let name = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
     let path = args.file;
     let is_stdout = path.as_os_str() == "-";
@@ -145,7 +165,7 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     }
     target.output.complete().map_err(cannot_write)?;
     if is_stdout {
-        return Ok(());
+        return Ok(state.rows);
     }
     checkpoint::remove(&path)?;
     if context.output.is_json() {
@@ -156,14 +176,15 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
         let rows = format_quantity(state.rows, "row");
         context.output.line(&format!("exported {rows} of bucket `{name}` in {seconds:.1}s ({rate}/s)"))?;
     }
-    Ok(())
+    Ok(state.rows)
 }
 
+/// Returns the number of keys in the file.
 async fn export_rdb(
     context: &mut Context,
     args: ExportArgs,
     dialect: Option<drey_rdb::Dialect>,
-) -> Result<(), Failure> {
+) -> Result<u64, Failure> {
     if args.resume {
         return Err(Failure::usage(
             "cannot continue the export",
@@ -175,14 +196,15 @@ async fn export_rdb(
     let RdbExport { buckets, keys, notes, .. } = RdbExport::run(context, bucket, &args.file, dialect).await?;
     let output = &mut context.output;
     if args.file.as_os_str() == "-" {
-        return Ok(());
+        return Ok(keys);
     }
     if output.is_json() {
-        return Ok(output
-            .json(&serde_json::json!({ "bucket": buckets[0], "buckets": buckets, "rows": keys, "notes": notes }))?);
+        output.json(&serde_json::json!({ "bucket": buckets[0], "buckets": buckets, "rows": keys, "notes": notes }))?;
+        return Ok(keys);
     }
     output.line(&format!("exported {} of bucket `{}`", format_quantity(keys, "key"), buckets.join("`, `")))?;
-    Ok(notes.iter().try_for_each(|note| output.line(&format!("  note: {note}")))?)
+    notes.iter().try_for_each(|note| output.line(&format!("  note: {note}")))?;
+    Ok(keys)
 }
 
 fn not_for_csv(context: &Context, bucket: &str) -> Failure {

@@ -8,8 +8,8 @@ use drey_client::proto::{Entry, KeyRange};
 use drey_client::{Bucket, Error, Scan};
 use drey_core::name::after_prefix;
 
-use crate::keys::scan::{EntryLines, Listed};
-use crate::{Context, Failure};
+use crate::Context;
+use crate::keys::scan::{EntryLines, Listed, Printed, Stopped};
 
 /// How many keys are read at once. A read that ends in a folder resets the number to the minimum,
 /// since another large folder may follow. Every other read multiplies it by four.
@@ -24,22 +24,25 @@ struct Listing {
     read_size: u64,
 }
 
-/// Lists the keys and folders below a prefix. Returns false if there are none.
+/// Lists the keys and folders below a prefix.
 pub(crate) async fn list(
     context: &mut Context,
     bucket: &str,
-    (prefix, delimiter): (Bytes, Bytes),
-    failed: impl Fn(&Context, &Error) -> Failure,
-) -> Result<bool, Failure> {
+    prefix: Bytes,
+    delimiter: Bytes,
+) -> Result<Printed, Stopped> {
     let bucket = context.client.bucket(bucket);
     let mut lines = EntryLines::new(false);
     let mut listing = Listing { next: Some(prefix.clone()), prefix, delimiter, read_size: KEYS_MIN };
     while listing.next.is_some() {
-        let found = listing.read_next(&bucket).await.map_err(|error| failed(context, &error))?;
+        let found = listing.read_next(&bucket).await?;
         lines.write(&mut context.output, &found)?;
         context.output.finish()?;
     }
-    Ok(!lines.is_empty())
+    if lines.is_empty() && !context.output.is_json() {
+        context.output.line("no keys")?;
+    }
+    Ok(Printed { has_keys: !lines.is_empty() })
 }
 
 impl Listing {

@@ -22,10 +22,11 @@ use drey_service::text::numbers::format_bytes;
 use drey_service::text::{duration, moment};
 use serde::Serialize;
 
+use crate::habits::elsewhere::Sought;
+use crate::habits::homes;
 use crate::keys::key_path::implied_bucket;
-use crate::keys::scan::scan_failed;
-use crate::output::printable;
-use crate::output::shell_word;
+use crate::keys::scan;
+use crate::output::{note, printable, shell_word};
 use crate::{Context, Exit, Failure};
 
 /// The commands about buckets, in the order of the help.
@@ -46,7 +47,8 @@ pub enum BucketCommand {
     ///
     /// drey recognizes a file by its content: a table with the columns key, value and ttl_ms; JSON,
     /// such as {"key": "a", "value": "b", "ttl_ms": 60000}; .env; an export of Consul or etcdctl; an RDB
-    /// file; a snapshot of etcd. It checks the whole file before it writes the first row.
+    /// file; a snapshot of etcd. It checks the whole file before it writes the first row. The clients of etcd
+    /// and Consul find the keys of an export only if you name their bucket: `etcd` or `consul`.
     ///
     /// A running etcd is copied with its revisions and leases, and followed until Ctrl-C switches to drey.
     /// --follow does the same for Redis, also behind Sentinel or in a cluster.
@@ -204,6 +206,10 @@ pub(crate) async fn create(context: &mut Context, args: &CreateArgs) -> Result<(
         let lacks = if args.history.is_some() && bucket.history.is_none() { ", without history" } else { "" };
         context.output.line(&format!("bucket `{}` already exists{lacks}", bucket.name))?;
     }
+    if bucket.history.is_none() {
+        context.output.finish()?;
+        note::report(homes::without_history(context, &bucket.name));
+    }
     Ok(())
 }
 
@@ -233,14 +239,9 @@ pub(crate) async fn drop(context: &mut Context, args: &DropArgs) -> Result<(), F
 pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failure> {
     if args.data || args.bucket.is_some() {
         let bucket = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
-        let (prefix, delimiter) = (args.prefix.unwrap_or_default(), args.delimiter);
-        let below = (Bytes::from(prefix.into_vec()), Bytes::from(delimiter.into_vec()));
-        let failed = |context: &Context, error: &Error| scan_failed(context, &bucket, error);
-        let has_keys = folders::list(context, &bucket, below, failed).await?;
-        if !has_keys && !context.output.is_json() {
-            context.output.line("no keys")?;
-        }
-        return Ok(());
+        let prefix = Bytes::from(args.prefix.unwrap_or_default().into_vec());
+        let printed = folders::list(context, &bucket, prefix.clone(), args.delimiter.into_vec().into()).await;
+        return scan::conclude(context, &bucket, Sought::prefix(prefix), printed).await;
     }
     let mut buckets = context
         .client

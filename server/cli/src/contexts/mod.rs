@@ -17,7 +17,7 @@ use clap::{Arg, ArgMatches};
 use crate::config::variables;
 use crate::options::address;
 use crate::output::shell_word;
-use crate::{CommonArgs, Failure, SERVER_DEFAULT};
+use crate::{CommonArgs, Failure, SERVER_DEFAULT, habits};
 use saved::{Connection, Saved};
 
 /// The name that stands for no context.
@@ -59,13 +59,18 @@ pub(crate) struct Given {
     is_name_typed: bool,
     server: Option<ValueSource>,
     files: [Option<ValueSource>; FILE_OPTIONS.len()],
+    /// Whether the command also reads from a running store, to which the variables of other programs may belong.
+    has_other_store: bool,
 }
 
 impl Given {
     pub(crate) fn of(matches: &ArgMatches) -> Given {
         // `drey bench` has an option `--server` of its own.
         let of_bench = matches.subcommand_matches("bench").and_then(|bench| bench.value_source("server"));
+        let of_import = matches.subcommand_matches("import").or(matches.subcommand_matches("compare"));
+        let source = of_import.and_then(|options| options.get_one::<PathBuf>("file"));
         Given {
+            has_other_store: source.is_some_and(|source| source.to_string_lossy().contains("://")),
             name: matches.get_one("context").cloned(),
             is_name_typed: matches.value_source("context") == Some(ValueSource::CommandLine),
             server: matches.value_source("server").max(of_bench),
@@ -73,8 +78,17 @@ impl Given {
         }
     }
 
-    /// Fills in the options from the context that applies.
+    /// Fills in the options from the context that applies. Reports if only another program's variable names a server.
     pub(crate) fn apply(&self, common: &mut CommonArgs) -> Result<(), Failure> {
+        self.apply_context(common)?;
+        let is_server_chosen = self.server > Some(ValueSource::DefaultValue) || applied_name().is_some();
+        if !is_server_chosen && !self.has_other_store {
+            habits::variables::unread_addresses().for_each(|note| note.report());
+        }
+        Ok(())
+    }
+
+    fn apply_context(&self, common: &mut CommonArgs) -> Result<(), Failure> {
         let typed_name = self.name.clone().filter(|_| self.is_name_typed);
         if self.name.as_deref() == Some(NONE) {
             APPLIED.get_or_init(|| Applied { typed_name, name: None, connection: Connection::default() });

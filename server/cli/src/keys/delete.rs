@@ -14,8 +14,10 @@ use serde::Serialize;
 
 use super::key_path::{KeyPath, Usage, implied_bucket};
 use super::{condition_failed, key_not_found};
+use crate::habits::elsewhere::Sought;
+use crate::habits::words;
 use crate::output::progress::Progress;
-use crate::output::{printable, shell_word};
+use crate::output::{note, printable, shell_word};
 use crate::{Context, Exit, Failure};
 
 const DELETE: Usage = ("delete", &["BUCKET", "KEY"]);
@@ -92,17 +94,19 @@ pub(crate) async fn delete(context: &mut Context, mut args: DeleteArgs) -> Resul
         let what = format!("{option} is for a range of keys");
         return Err(Failure::usage(&what, "the command line has none", "drey delete BUCKET --prefix PREFIX"));
     }
-    let (key_path, _) = KeyPath::parse(args.words, DELETE)?;
+    let (key_path, _) = KeyPath::read(context, &args.words, DELETE)?;
     let condition = args.if_version.map(Condition::version_is);
     let return_previous = condition.is_some();
     let request = DeleteRequest { key: key_path.key.clone(), condition, return_previous, ..DeleteRequest::default() };
-    let answer = context.client.bucket(&key_path.bucket).delete_with(request).await;
-    let answer = answer.map_err(|error| key_path.failed(context, "delete", &error))?;
+    let answer = match context.client.bucket(&key_path.bucket).delete_with(request).await {
+        Ok(answer) => answer,
+        Err(error) => return Err(key_path.failed_as(context, "delete", "delete {}", &error).await),
+    };
     if !answer.applied && args.if_version.is_some() {
         return Err(condition_failed(context, &key_path, answer.previous.as_ref(), "deleted"));
     }
     if !answer.existed {
-        return Err(key_not_found(context, &key_path));
+        return Err(key_not_found(context, "delete {}", &key_path).await);
     }
     if context.output.is_json() {
         let key = JsonBytes(&key_path.key);
@@ -147,7 +151,7 @@ async fn delete_range(context: &mut Context, args: DeleteArgs, range: KeyRange) 
         return Err(Failure::usage("the range is the whole bucket", "its bounds are empty", &next));
     }
     let request = DeleteRangeRequest {
-        range: Some(range),
+        range: Some(range.clone()),
         in_steps: args.in_steps,
         return_keys: args.return_keys,
         ..DeleteRangeRequest::default()
@@ -165,6 +169,9 @@ async fn delete_range(context: &mut Context, args: DeleteArgs, range: KeyRange) 
     };
     progress.finish();
     let count = answer.deleted.map(|_| deleted);
+    if count == Some(0) && !args.all {
+        note::report(words::empty_range(context, "delete {}", &bucket, Sought::range(range)).await);
+    }
     if context.output.is_json() {
         let keys = args.return_keys.then(|| answer.keys.iter().map(|key| JsonBytes(key)).collect());
         context.output.json(&Deleted { bucket: &bucket, deleted: count, keys, version: answer.version })?;
@@ -176,13 +183,6 @@ async fn delete_range(context: &mut Context, args: DeleteArgs, range: KeyRange) 
     let what = count.map_or_else(|| "all keys".to_owned(), |count| format_quantity(count, "key"));
     context.output.line(&format!("deleted {what} of bucket `{bucket}`"))?;
     Ok(())
-}
-
-/// Returns the options for a range, for a suggested command.
-fn range_options(range: &KeyRange) -> String {
-    let bounds = [("--prefix", &range.prefix), ("--start", &range.start), ("--end", &range.end)];
-    let given = bounds.into_iter().filter_map(|(option, bound)| Some((option, bound.as_ref()?)));
-    given.map(|(option, bound)| format!("{option} {}", shell_word(bound, "KEY"))).collect::<Vec<_>>().join(" ")
 }
 
 fn failed(context: &Context, bucket: &str, request: &DeleteRangeRequest, deleted: u64, error: &Error) -> Failure {
@@ -197,8 +197,8 @@ fn failed(context: &Context, bucket: &str, request: &DeleteRangeRequest, deleted
     };
     Failure::of_call(what, error, |code| match code {
         Code::InvalidArgument if Cause::of(error) == Some(Cause::NeedsSteps) => {
-            let range = request.range.as_ref().map(range_options).unwrap_or_default();
-            context.suggest(&format!("delete {bucket_word} {range} --in-steps"))
+            let range = Sought::range(request.range.clone().unwrap_or_default()).arguments();
+            context.suggest(&format!("delete {bucket_word}{range} --in-steps"))
         }
         code if code.outcome_is_unknown() => {
             format!("{} (some of it may have happened)", context.suggest(&format!("scan {bucket_word}")))

@@ -9,6 +9,8 @@ use drey_client::{Code, Error};
 use drey_core::name::BucketName;
 use drey_service::text::duration;
 
+use crate::habits::elsewhere::Sought;
+use crate::habits::{homes, words};
 use crate::output::{printable, shell_word};
 use crate::{Context, Exit, Failure};
 
@@ -35,10 +37,7 @@ pub(crate) struct KeyPath {
 impl KeyPath {
     /// Parses the words of a command line. Returns the bucket with the key, and the last argument
     /// if the command has one, such as the value.
-    pub(crate) fn parse(
-        words: Vec<OsString>,
-        (command, arguments): Usage,
-    ) -> Result<(KeyPath, Option<OsString>), Failure> {
+    fn parse(words: Vec<OsString>, (command, arguments): Usage) -> Result<(KeyPath, Option<OsString>), Failure> {
         let named = words.len() == arguments.len();
         if !named && words.len() + 1 != arguments.len() {
             let what = format!("`drey {command}` takes {}, or {}", arguments[1..].join(" "), arguments.join(" "));
@@ -64,6 +63,17 @@ impl KeyPath {
         Ok((KeyPath { bucket, key }, words.next()))
     }
 
+    /// Like [`KeyPath::parse`]. The error also says how the words of another program are written in drey.
+    pub(crate) fn read(
+        context: &Context,
+        words: &[OsString],
+        usage: Usage,
+    ) -> Result<(KeyPath, Option<OsString>), Failure> {
+        let (command, _) = usage;
+        KeyPath::parse(words.to_vec(), usage)
+            .map_err(|failure| failure.with(words::wrong_count(context, command, words)))
+    }
+
     pub(crate) fn has_valid_bucket_name(&self) -> bool {
         BucketName::new(self.bucket.clone()).is_ok()
     }
@@ -84,6 +94,19 @@ impl KeyPath {
         } else {
             format!("{} {key}", shell_word(self.bucket.as_bytes(), "BUCKET"))
         }
+    }
+
+    /// Like [`KeyPath::failed`]. The error also says what users of other programs may have meant, and suggests
+    /// `command` with another bucket and the key in place of `{}`.
+    pub(crate) async fn failed_as(
+        &self,
+        context: &Context,
+        verb: &str,
+        command: &'static str,
+        error: &Error,
+    ) -> Failure {
+        let note = words::failed_call(context, command, &self.bucket, Sought::Key(self.key.clone()), error).await;
+        self.failed(context, verb, error).with(note)
     }
 
     /// Returns the error of a failed call about this key, with a command that helps.
@@ -126,7 +149,8 @@ pub(crate) fn set_without_bucket(context: &Context, key_path: &KeyPath, value: &
         let what = format!("`{}` cannot be the name of a bucket", printable(key_path.bucket.as_bytes()));
         return Failure::usage(&what, why, &with_option.unwrap_or_else(quoted));
     }
-    let failure = key_path.no_bucket(why, context.suggest(&format!("create {word}")));
+    let history = homes::needed_history(&key_path.bucket).map(|keep| format!(" --history {keep}")).unwrap_or_default();
+    let failure = key_path.no_bucket(why, context.suggest(&format!("create {word}{history}")));
     match with_option {
         Some(next) => failure.or(next),
         None => failure,

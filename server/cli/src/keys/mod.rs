@@ -26,7 +26,8 @@ use drey_service::json::JsonBytes;
 use drey_service::text::duration;
 use serde::Serialize;
 
-use crate::output::{printable, printable_lines, shell_word};
+use crate::habits::{values, words};
+use crate::output::{note, printable, printable_lines, shell_word};
 use crate::{Context, Exit, Failure, history};
 use key_path::{KeyPath, Usage, set_without_bucket};
 use object::SecretsOption;
@@ -161,9 +162,10 @@ pub(crate) async fn set(context: &mut Context, args: SetArgs) -> Result<(), Fail
         key: JsonBytes<'a>,
         version: u64,
     }
-    let (key_path, value) = KeyPath::parse(args.words, SET)?;
+    let (key_path, value) = KeyPath::read(context, &args.words, SET)?;
     let typed = value.unwrap_or_default();
     let value = if typed == "-" { stdin()? } else { Bytes::copy_from_slice(typed.as_bytes()) };
+    let is_value_empty = value.is_empty();
     let condition = if args.if_absent { Some(Condition::absent()) } else { args.if_version.map(Condition::version_is) };
     let request = PutRequest {
         key: key_path.key.clone(),
@@ -194,11 +196,16 @@ pub(crate) async fn set(context: &mut Context, args: SetArgs) -> Result<(), Fail
             answer.version
         ))?;
     }
+    context.output.finish()?;
+    let is_bucket_named = args.words.len() == SET.1.len();
+    note::report(
+        values::Written { key_path: &key_path, is_bucket_named, typed: &typed, is_value_empty }.note(context).await,
+    );
     Ok(())
 }
 
 pub(crate) async fn get(context: &mut Context, args: GetArgs) -> Result<(), Failure> {
-    let (key_path, _) = KeyPath::parse(args.words, GET)?;
+    let (key_path, _) = KeyPath::read(context, &args.words, GET)?;
     let read = if args.local { ReadMode::Local } else { ReadMode::Linearizable };
     let bucket = context.client.bucket(&key_path.bucket);
     let entry = if let Some(at) = args.at {
@@ -207,15 +214,16 @@ pub(crate) async fn get(context: &mut Context, args: GetArgs) -> Result<(), Fail
         let found = bucket.get_many_at(vec![key_path.key.clone()], version, read).await.map_err(failed)?.pop();
         found.flatten().ok_or_else(|| history::key_not_found(context, &key_path, version))?
     } else {
-        let found = match bucket.get_with(key_path.key.clone(), read).await {
+        match bucket.get_with(key_path.key.clone(), read).await {
+            Ok(Some(entry)) => entry,
+            Ok(None) => return Err(key_not_found(context, "get {}", &key_path).await),
             Err(error)
                 if error.code == Code::InvalidArgument && collection::print(context, &key_path, read).await? =>
             {
                 return Ok(());
             }
-            found => found.map_err(|error| key_path.failed(context, "read", &error))?,
-        };
-        found.ok_or_else(|| key_not_found(context, &key_path))?
+            Err(error) => return Err(key_path.failed_as(context, "read", "get {}", &error).await),
+        }
     };
     if context.output.is_json_explicit() {
         context.output.json(&EntryLine::new(&entry, false))?;
@@ -241,14 +249,14 @@ pub(crate) async fn expire(context: &mut Context, args: ExpireArgs) -> Result<()
         ttl_ms: Option<u64>,
         version: u64,
     }
-    let (key_path, time) = KeyPath::parse(args.words, EXPIRE)?;
+    let (key_path, time) = KeyPath::read(context, &args.words, EXPIRE)?;
     let ttl_ms = parse_time_or_never(&time.unwrap_or_default())?;
     let condition = args.if_version.map(Condition::version_is);
     let request = ExpireRequest { key: key_path.key.clone(), ttl_ms, condition, ..ExpireRequest::default() };
     let answer = context.client.bucket(&key_path.bucket).expire_with(request).await;
     let answer = answer.map_err(|error| key_path.failed(context, "change the time to live of", &error))?;
     if !answer.existed && args.if_version.is_none_or(|version| version != 0) {
-        return Err(key_not_found(context, &key_path));
+        return Err(key_not_found(context, "expire {} TIME", &key_path).await);
     }
     if !answer.applied && args.if_version.is_some() {
         return Err(condition_failed(context, &key_path, None, "changed"));
@@ -273,11 +281,13 @@ fn parse_time_or_never(word: &OsStr) -> Result<Option<u64>, Failure> {
     })
 }
 
-pub(crate) fn key_not_found(context: &Context, key_path: &KeyPath) -> Failure {
+/// If another bucket has the key, the error suggests `command` with that bucket and the key in place of `{}`.
+pub(crate) async fn key_not_found(context: &Context, command: &'static str, key_path: &KeyPath) -> Failure {
     let bucket = shell_word(key_path.bucket.as_bytes(), "BUCKET");
     let what = format!("key `{}` does not exist", key_path.key_text());
     let why = format!("bucket `{}` has no such key", key_path.bucket);
     Failure::new(Exit::NotFound, what, why, context.suggest(&format!("ls {bucket}")))
+        .with(words::missing_key(context, command, key_path).await)
 }
 
 pub(crate) fn condition_failed(context: &Context, key_path: &KeyPath, found: Option<&Entry>, verb: &str) -> Failure {

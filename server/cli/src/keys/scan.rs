@@ -16,7 +16,9 @@ use serde::Serialize;
 use super::collection::value_or_summary;
 use super::key_path::{KeyPath, implied_bucket};
 use super::object;
-use crate::output::{Output, printable};
+use crate::habits::elsewhere::Sought;
+use crate::habits::words;
+use crate::output::{Output, note, printable};
 use crate::{Context, Failure, history};
 
 /// The maximum width of the key and value columns on a terminal, in characters.
@@ -69,24 +71,63 @@ pub(crate) async fn scan(context: &mut Context, args: ScanArgs) -> Result<(), Fa
     let bucket = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
     let bytes = |word: Option<OsString>| word.map(|word| Bytes::from(word.into_vec()));
     let range = KeyRange { start: bytes(args.start), end: bytes(args.end), prefix: bytes(args.prefix) };
-    let scan = Scan::range(range).limit(args.limit).reverse(args.reverse).keys_only(args.keys_only);
     let glob = bytes(args.glob);
+    let sought = Sought::Range { range: range.clone(), glob: glob.clone() };
+    let scan = Scan::range(range).limit(args.limit).reverse(args.reverse).keys_only(args.keys_only);
     let mut scan = glob.iter().cloned().fold(scan, Scan::matching).consistent(args.consistent);
     if let Some(at) = args.at {
         scan = scan.at_version(history::version_at(context, &bucket, at, ReadMode::Linearizable).await?);
     }
-    let failed = |context: &Context, error: &Error| scan_failed(context, &bucket, error);
-    if args.count {
-        let count = context.client.bucket(&bucket).count(scan).await.map_err(|error| failed(context, &error))?;
-        // As with `get`, a script gets the plain result.
-        let line = if context.output.is_json_explicit() { format!("{{\"count\":{count}}}") } else { count.to_string() };
-        return Ok(context.output.line(&line)?);
+    let printed = if args.count {
+        print_count(context, &bucket, scan).await
+    } else {
+        print_entries(context, &bucket, scan, args.keys_only, glob).await
+    };
+    conclude(context, &bucket, sought, printed).await
+}
+
+/// What a listing has printed.
+pub(crate) struct Printed {
+    pub(crate) has_keys: bool,
+}
+
+/// Why a listing has ended early.
+pub(crate) enum Stopped {
+    Call(Error),
+    Output(io::Error),
+}
+
+impl From<Error> for Stopped {
+    fn from(error: Error) -> Stopped {
+        Stopped::Call(error)
     }
-    let mut stream = context.client.bucket(&bucket).scan(scan).await.map_err(|error| failed(context, &error))?;
-    let mut lines = EntryLines::new(args.keys_only);
-    loop {
-        // Show each chunk before waiting for the next.
-        let Some(chunk) = stream.next_chunk().await.map_err(|error| failed(context, &error))? else { break };
+}
+
+impl From<io::Error> for Stopped {
+    fn from(error: io::Error) -> Stopped {
+        Stopped::Output(error)
+    }
+}
+
+async fn print_count(context: &mut Context, bucket: &str, scan: Scan) -> Result<Printed, Stopped> {
+    let count = context.client.bucket(bucket).count(scan).await?;
+    // As with `get`, a script gets the plain result.
+    let line = if context.output.is_json_explicit() { format!("{{\"count\":{count}}}") } else { count.to_string() };
+    context.output.line(&line)?;
+    Ok(Printed { has_keys: count > 0 })
+}
+
+async fn print_entries(
+    context: &mut Context,
+    bucket: &str,
+    scan: Scan,
+    keys_only: bool,
+    glob: Option<Bytes>,
+) -> Result<Printed, Stopped> {
+    let mut stream = context.client.bucket(bucket).scan(scan).await?;
+    let mut lines = EntryLines::new(keys_only);
+    // Show each chunk before waiting for the next.
+    while let Some(chunk) = stream.next_chunk().await? {
         let entries: Vec<Listed> = chunk.entries.into_iter().map(Listed::Entry).collect();
         lines.write(&mut context.output, &entries)?;
         context.output.finish()?;
@@ -105,11 +146,33 @@ pub(crate) async fn scan(context: &mut Context, args: ScanArgs) -> Result<(), Fa
             "no keys"
         })?;
     }
+    Ok(Printed { has_keys: !lines.is_empty() })
+}
+
+/// Ends a listing. If it has failed or is empty, the user learns where the keys may be.
+pub(crate) async fn conclude(
+    context: &mut Context,
+    bucket: &str,
+    sought: Sought,
+    printed: Result<Printed, Stopped>,
+) -> Result<(), Failure> {
+    let printed = match printed {
+        Ok(printed) => printed,
+        Err(Stopped::Output(error)) => return Err(error.into()),
+        Err(Stopped::Call(error)) => {
+            let note = words::failed_call(context, "scan {}", bucket, sought, &error).await;
+            return Err(scan_failed(context, bucket, &error).with(note));
+        }
+    };
+    context.output.finish()?;
+    if !printed.has_keys {
+        note::report(words::empty_range(context, "scan {}", bucket, sought).await);
+    }
     Ok(())
 }
 
 /// Returns the error for a bucket that cannot be read.
-pub(crate) fn scan_failed(context: &Context, bucket: &str, error: &Error) -> Failure {
+fn scan_failed(context: &Context, bucket: &str, error: &Error) -> Failure {
     if error.code == Code::BucketNotFound {
         let key_path = KeyPath { bucket: bucket.to_owned(), key: Bytes::new() };
         return key_path.failed(context, "scan", error);

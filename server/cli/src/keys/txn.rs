@@ -12,6 +12,7 @@ use drey_core::{Error, Version};
 use drey_service::json::batches::{Txn, TxnResults};
 
 use super::key_path::implied_bucket;
+use crate::habits::words;
 use crate::{Context, Exit, Failure};
 
 /// The longest input that is read. It is longer than the cluster's limit, because base64 and
@@ -41,7 +42,8 @@ pub(crate) async fn txn(context: &mut Context, args: TxnArgs) -> Result<Exit, Fa
     let bucket = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
     let what = format!("cannot apply the transaction to bucket `{bucket}`");
     let invalid = |why: &str| Failure::usage("invalid transaction", why, "drey txn --help");
-    let txn: Txn = drey_service::json::parse(&read()?).map_err(|why| invalid(&why))?;
+    let input = read()?;
+    let txn: Txn = drey_service::json::parse(&input).map_err(|why| invalid(&why).with(words::text_for_json(&input)))?;
     let txn = request_of(txn.try_into().map_err(|error: Error| invalid(&error.to_string()))?);
     let answer = context.client.bucket(&bucket).txn(txn).await.map_err(|error| {
         Failure::of_call(&what, &error, |code| match code {

@@ -19,6 +19,8 @@ use super::collection::value_or_summary;
 use super::key_path::implied_bucket;
 use super::scan::{EntryLine, shortened};
 use super::watch_exec::Runner;
+use crate::habits::elsewhere::{Search, Sought};
+use crate::habits::words;
 use crate::output::{printable, shell_word};
 use crate::{Context, Exit, Failure};
 
@@ -128,24 +130,31 @@ impl<'a> ChangeLine<'a> {
 }
 
 pub(crate) async fn watch(context: &mut Context, args: WatchArgs) -> Result<ExitCode, Failure> {
-    let is_only_word = args.bucket.is_some() && args.key.is_none();
     let bucket = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
     let bytes = |word: Option<OsString>| word.map(|word| Bytes::from(word.into_vec()));
-    let watch = match bytes(args.key) {
+    let range = KeyRange { start: bytes(args.start), end: bytes(args.end), prefix: bytes(args.prefix) };
+    let (watch, sought) = match bytes(args.key) {
         // No key is empty, so this is a mistake, such as a variable that is not set.
         Some(key) if key.is_empty() => {
             return Err(Failure::usage("cannot watch a key without a name", "the key is empty", "drey watch --help"));
         }
-        Some(key) => Watch::key(key),
-        None => Watch::range(KeyRange { start: bytes(args.start), end: bytes(args.end), prefix: bytes(args.prefix) }),
+        Some(key) => (Watch::key(key.clone()), Sought::Key(key)),
+        None => (Watch::range(range.clone()), Sought::range(range)),
     };
     // For the client, 0 means the next change. There is no change of version 0.
     let from = args.from.map_or(0, |version| version.max(1));
     let watch = watch.from(from).with_previous(args.previous);
     let runner = args.exec.map(|command| Runner::new(&bucket, command)).transpose();
     let mut runner = runner.map_err(|error| Failure::local("cannot receive signals", &error))?;
-    let failed = |context: &Context, error: &Error| watch_failed(context, &bucket, is_only_word, error);
-    let mut changes = context.client.bucket(&bucket).watch(watch).await.map_err(|error| failed(context, &error))?;
+    let failed = |context: &Context, error: &Error| watch_failed(context, &bucket, error);
+    let mut changes = match context.client.bucket(&bucket).watch(watch).await {
+        Ok(changes) => changes,
+        Err(error) => {
+            let note = words::failed_call(context, "watch {}", &bucket, sought, &error).await;
+            return Err(failed(context, &error).with(note));
+        }
+    };
+    let mut search = Search::new(context, "watch {}", sought).beside_watch(&bucket);
     if !context.output.is_json() && runner.is_none() {
         context.output.line(&format!("{:>10}  {:<6}  KEY", "VERSION", "CHANGE"))?;
         context.output.finish()?;
@@ -171,6 +180,10 @@ pub(crate) async fn watch(context: &mut Context, args: WatchArgs) -> Result<Exit
         };
         is_silent = false;
         let received = received.map_err(|error| failed(context, &error))?.changes;
+        if !received.is_empty() {
+            // The watch is in the right bucket.
+            drop(search.take());
+        }
         for change in received.iter().take(usize::try_from(left).unwrap_or(usize::MAX)) {
             left -= 1;
             let line = ChangeLine::new(change);
@@ -193,14 +206,12 @@ pub(crate) async fn watch(context: &mut Context, args: WatchArgs) -> Result<Exit
 }
 
 /// Returns the error of a watch that cannot begin or continue.
-fn watch_failed(context: &Context, bucket: &str, is_only_word: bool, error: &Error) -> Failure {
+fn watch_failed(context: &Context, bucket: &str, error: &Error) -> Failure {
     let word = shell_word(bucket.as_bytes(), "BUCKET");
     match error.code {
         Code::BucketNotFound => {
             let what = format!("bucket `{bucket}` does not exist");
-            let failure =
-                Failure::new(Exit::NotFound, what, "it was never created, or it was dropped", context.suggest("ls"));
-            if is_only_word { failure.or(context.suggest(&format!("watch default {word}"))) } else { failure }
+            Failure::new(Exit::NotFound, what, "it was never created, or it was dropped", context.suggest("ls"))
         }
         code => Failure::of_call(format!("cannot watch bucket `{bucket}`"), error, |_| match code {
             Code::Compacted => context.suggest(&format!("scan {word}")),

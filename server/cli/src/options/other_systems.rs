@@ -98,6 +98,16 @@ fn find(table: Table, word: &str) -> Option<Meaning> {
     table.iter().find(|(names, _)| names.contains(&word)).map(|(_, meaning)| *meaning)
 }
 
+/// Returns the name that a command has in drey.
+pub(crate) fn own_command(typed: &str) -> &str {
+    if let Some(Same(name)) = find(COMMANDS, typed) { name } else { typed }
+}
+
+/// Returns the name that an option of a client has in drey.
+pub(crate) fn own_option(typed: &str) -> &str {
+    if let Some(Same(name)) = find(CLIENT, typed) { name } else { typed }
+}
+
 /// Translates a command line. Words that are unknown here, too, stay unchanged.
 pub(crate) fn translate(words: &[OsString]) -> Result<Vec<OsString>, Failure> {
     let drey = super::parse::definition();

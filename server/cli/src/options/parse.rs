@@ -14,9 +14,11 @@ use crate::config::command::ConfigCommand;
 use crate::config::{ConfigFile, Origins, Table, stray_variables, variables};
 use crate::contexts::command::ContextCommand;
 use crate::contexts::{self, Given};
+use crate::habits::lines;
 use crate::history::HistoryCommand;
 use crate::live::load::LoadCommand;
 use crate::manage::ManageCommand;
+use crate::output::note;
 use crate::{BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs};
 use drey_service::internal::FINDING_KINDS;
 
@@ -110,7 +112,7 @@ pub fn command() -> Command {
 
 /// Returns [`Cli`] with the parts that its types cannot get, because programs match them
 /// exhaustively.
-pub(super) fn definition() -> Command {
+pub(crate) fn definition() -> Command {
     let check = Arg::new("check").long("check").action(ArgAction::SetTrue).help_heading(None);
     let check = check.help("Exit with 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable");
     let strict = Arg::new("strict").long("strict").action(ArgAction::SetTrue).help_heading(None);
@@ -333,6 +335,7 @@ pub fn parse(words: Vec<OsString>) -> Result<Cli, Exit> {
             .iter()
             .for_each(|warning| drop(writeln!(std::io::stderr(), "warning: {warning}")));
     }
+    note::report(lines::put_without_bucket(&words));
     parsed.finish().unwrap_or_else(|failure| Err(report(Refusal::Settings(failure), &words)))
 }
 
@@ -347,14 +350,23 @@ fn read_or_translate(words: &[OsString]) -> Result<Parsed, Exit> {
         Err(Refusal::Line(error)) => error,
         Err(refusal) => return Err(report(refusal, words)),
     };
-    if !matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand) {
-        return Err(print_message(&error, words));
+    if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
+        let exit = print_message(&error, words);
+        note::report(lines::host_for_help(words));
+        return Err(exit);
     }
-    match other_systems::translate(words) {
-        Ok(ours) if ours == words => Err(print_message(&error, words)),
-        Ok(ours) => read(&ours).map_err(|refusal| report(refusal, &ours)),
-        Err(failure) => Err(report(Refusal::Settings(failure), words)),
-    }
+    let may_be_foreign = matches!(error.kind(), ErrorKind::UnknownArgument | ErrorKind::InvalidSubcommand);
+    let translated = if may_be_foreign { other_systems::translate(words) } else { Ok(words.to_vec()) };
+    let (refusal, ours) = match translated {
+        Ok(ours) if ours == words => (Refusal::Line(error), ours),
+        Ok(ours) => match read(&ours) {
+            Ok(parsed) => return Ok(parsed),
+            Err(Refusal::Line(error)) if !error.use_stderr() => return Err(print_message(&error, &ours)),
+            Err(refusal) => (refusal, ours),
+        },
+        Err(failure) => (Refusal::Settings(failure), words.to_vec()),
+    };
+    Err(report(lines::explain(words).map_or(refusal, Refusal::Settings), &ours))
 }
 
 fn report(refusal: Refusal, words: &[OsString]) -> Exit {

@@ -9,6 +9,8 @@ use drey_client::{Code, Error};
 use drey_core::printable::printable;
 
 use super::advice;
+use super::note::Note;
+use crate::habits::variables;
 
 /// The most characters of each part of an error.
 const CHARS_MAX: usize = 8_192;
@@ -92,6 +94,14 @@ impl Failure {
         Failure { why: format!("{}\n{line}", self.why), ..self }
     }
 
+    /// Adds a note to the reason. Its commands come first, because they suit the mistake more closely.
+    pub(crate) fn with(self, note: Option<Note>) -> Failure {
+        let Some(Note { text, mut next }) = note else { return self };
+        let mut failure = self.and_because(&text);
+        next.append(&mut failure.next);
+        Failure { next, ..failure }
+    }
+
     /// Returns its reasons in one line.
     pub(crate) fn reasons(&self) -> String {
         self.why.replace('\n', "; ")
@@ -135,7 +145,10 @@ impl Failure {
             (Some(Cause::OtherProgram), Some(endpoint)) => format!("the program at {endpoint} is not drey"),
             _ => why,
         };
-        let failure = Failure::new(error.code.into(), what, why, next);
+        let mut failure = Failure::new(error.code.into(), what, why, next);
+        if error.code == Code::Unauthenticated || matches!(cause, Some(Cause::NeedsTls | Cause::NeedsCertificate)) {
+            failure = failure.with(variables::unread_credentials());
+        }
         match crate::contexts::applied_name().filter(|_| error.code == Code::Unreachable) {
             Some(name) => failure.or(format!("drey context ls, since the options are those of the context {name}")),
             None => failure,

@@ -1,10 +1,11 @@
 //! Prints results on stdout, as text and tables for people or as JSON lines for programs, and
-//! quotes users' text. [`failure`] reports errors, and [`progress`] and [`spinner`] show on stderr
-//! that a command is working.
+//! quotes users' text. [`failure`] reports errors, and [`note`] likely mistakes. [`progress`] and
+//! [`spinner`] show on stderr that a command is working.
 
 pub(crate) mod advice;
 pub(crate) mod failure;
 pub(crate) mod file;
+pub(crate) mod note;
 pub(crate) mod progress;
 pub(crate) mod spinner;
 

@@ -185,6 +185,10 @@ impl Parser for Json {
         (self.dialect == Some(Dialect::Consul)).then_some(self.flags)
     }
 
+    fn is_of_etcd(&self) -> bool {
+        self.dialect == Some(Dialect::Etcd)
+    }
+
     fn next(&mut self, text: &mut Text, notes: &mut Notes) -> Result<Option<Row>, Error> {
         loop {
             if let Some(member) = self.members.pop_front() {

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 
 use super::binary::Pipe;
 use super::{SourceArgs, failed};
-use crate::output::{printable, shell_word};
+use crate::output::printable;
 use crate::{Context, Exit, Failure};
 
 const USAGE: &str = "drey import [BUCKET] consul://[TOKEN@]HOST[:PORT][/PREFIX], or consuls:// for TLS";
@@ -150,21 +150,4 @@ async fn save(response: Response<Incoming>) -> Outcome<(File, Vec<String>)> {
 pub(super) async fn create_bucket(context: &Context, bucket: &str) -> Result<(), Failure> {
     let created = context.client.bucket(bucket).put_with_flags(Vec::new()).await;
     created.map_err(|error| failed(context, bucket, format!("cannot create bucket `{bucket}`"), &error))
-}
-
-/// Says why the clients of Consul would not find the keys of a bucket.
-pub(super) fn visibility_note(bucket: &str, is_served: bool) -> Option<String> {
-    let word = shell_word(bucket.as_bytes(), "BUCKET");
-    match (bucket == DEFAULT_BUCKET, is_served) {
-        (true, true) => None,
-        (true, false) => Some(format!(
-            "Consul's clients do not see these keys yet: run `drey history {word} --keep 1d`, finish any upgrade, and import again"
-        )),
-        (false, true) => Some(format!(
-            "Consul's clients read bucket `{DEFAULT_BUCKET}`; they see these keys only with a token whose grants name `{bucket}`"
-        )),
-        (false, false) => {
-            Some(format!("Consul's clients do not see these keys: for them, import into bucket `{DEFAULT_BUCKET}`"))
-        }
-    }
 }

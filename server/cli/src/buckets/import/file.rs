@@ -9,9 +9,11 @@ use drey_rows::{Notes, Row, Rows};
 use serde::{Deserialize, Serialize};
 
 use super::binary::{Pipe, open_file};
+use super::visibility::Store;
 use super::{Source, SourceArgs};
 use crate::Failure;
 use crate::buckets::checkpoint;
+use crate::output::note::Note;
 use crate::output::{printable, without_login};
 
 /// The progress of an import.
@@ -154,13 +156,14 @@ impl<'a> Input<'a> {
 
 fn unreadable(args: &SourceArgs, error: &io::Error) -> Failure {
     let name = without_login(&args.file.to_string_lossy());
-    Failure::usage(&format!("cannot read {name}"), &error.to_string(), "drey import [BUCKET] FILE")
+    let failure = Failure::usage(&format!("cannot read {name}"), &error.to_string(), "drey import [BUCKET] FILE");
+    failure.with(name.starts_with('@').then(|| Note::new("unlike `consul kv import`, drey takes a file without `@`")))
 }
 
 impl Pass<'_> {
-    /// Returns whether the rows so far are those of Consul.
-    pub(super) fn is_of_consul(&self) -> bool {
-        self.rows.flags().is_some()
+    /// Returns the store that has exported the rows so far.
+    pub(super) fn store(&self) -> Option<Store> {
+        if self.rows.is_of_etcd() { Some(Store::Etcd) } else { self.rows.flags().map(|_| Store::Consul) }
     }
 
     /// Fails if a part of a collection is missing before this row, or before the end.

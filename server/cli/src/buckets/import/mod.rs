@@ -1,6 +1,8 @@
 //! `drey import`: writes the rows of a [`mod@file`], or the keys of [`redis`], to a bucket, in [`batches`]. An
 //! [`etcd`] is copied with its revisions. [`binary`] recognizes the files of both. A [`consul`] is read like its export.
 //!
+//! [`visibility`] says if the clients of the exported store would not find its keys.
+//!
 //! An import that follows its source switches once that is [`quiet`], and after a [`compare`]. [`abort`] ends it
 //! without its source.
 
@@ -16,20 +18,23 @@ mod losses;
 mod quiet;
 mod redis;
 mod users;
+mod visibility;
 mod writer;
 
 use std::io::Write;
 use std::time::{Duration, Instant};
 
+use drey_client::proto::CreateBucketRequest;
 use drey_client::{Code, Error};
+use drey_core::limits::HISTORY_MS_MAX;
 use drey_rows::{Notes, Row};
-use drey_service::internal::consul::DEFAULT_BUCKET as CONSUL_BUCKET;
 use drey_service::text::numbers::{format_count, format_quantity};
 use serde::Serialize;
 
+use crate::habits::homes::{CONSUL, ETCD};
 use crate::keys::key_path::implied_bucket;
 use crate::output::progress::Progress;
-use crate::output::shell_word;
+use crate::output::{note, shell_word};
 use crate::{Context, Exit, Failure};
 pub(crate) use args::{ImportArgs, SourceArgs};
 use batches::Batches;
@@ -39,6 +44,7 @@ use losses::Losses;
 use redis::RedisUrl;
 pub(crate) use redis::SENTINEL_PASSWORD_VARIABLE;
 pub(super) use redis::follow::marks::MARK;
+use visibility::Placement;
 pub(crate) use writer::Writer;
 
 /// The limits of one batch: the number of rows, and the approximate number of bytes. The largest row
@@ -136,15 +142,7 @@ pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<()
                 return Box::pin(etcd::file::import(context, &args, file, &path)).await;
             }
             Recognized::Rdb(file) => redis::import_file(context, &args, &file).await?,
-            Recognized::Text(pipe) => {
-                import_text(
-                    context,
-                    &args,
-                    pipe,
-                    args.source.bucket.as_deref().unwrap_or(implied_bucket()) == CONSUL_BUCKET,
-                )
-                .await?
-            }
+            Recognized::Text(pipe) => import_text(context, &args, pipe).await?,
         },
     };
     print(context, &summary, started.elapsed())?;
@@ -159,26 +157,29 @@ async fn import_consul(context: &mut Context, args: &ImportArgs, url: (&str, boo
     let started = Instant::now();
     let download = consul::download(&args.source, url).await?;
     let args = ImportArgs { source: download.args, ..args.clone() };
-    let mut summary = import_text(context, &args, Some(download.pipe), true).await?;
+    let mut summary = import_text(context, &args, Some(download.pipe)).await?;
     "a running Consul".clone_into(&mut summary.recognized);
     summary.notes.extend(download.notes);
     print(context, &summary, started.elapsed())
 }
 
-/// With `may_create`, a missing bucket is created as Consul's API would.
-async fn import_text(
-    context: &Context,
-    args: &ImportArgs,
-    pipe: Option<binary::Pipe>,
-    may_create: bool,
-) -> Result<Summary, Failure> {
+/// A missing bucket is created if it is that of etcd's or Consul's clients, or if the source is a running Consul.
+async fn import_text(context: &Context, args: &ImportArgs, pipe: Option<binary::Pipe>) -> Result<Summary, Failure> {
     let bucket = args.source.bucket.as_deref().unwrap_or(implied_bucket());
+    let is_for_consul = bucket == CONSUL || consul::url(&args.source).is_some();
+    let may_create = is_for_consul || bucket == ETCD;
     let purpose = if args.dry_run { file::Use::DryRun } else { file::Use::Import };
     let mut input = file::Input::open(&args.source, pipe, purpose, bucket, context.connection_options.clone())?;
     if args.dry_run {
         // A dry run needs no cluster.
-        input.keeps_flags = may_create;
-        return check(bucket, &mut input.rows()?);
+        input.keeps_flags = is_for_consul;
+        let mut rows = input.rows()?;
+        let summary = check(bucket, &mut rows)?;
+        if let Some(store) = rows.store() {
+            let placement = Placement { store, bucket, is_served: may_create };
+            note::report(placement.note(context, "import --dry-run", &args.source));
+        }
+        return Ok(summary);
     }
     let rows_done = if args.resume { input.rows_done()? } else { 0 };
     // A wrong bucket or address shows before the check of a large file.
@@ -192,15 +193,30 @@ async fn import_text(
         let checked = input.rows().and_then(|mut rows| check(bucket, &mut rows));
         checked.map_err(|failure| failure.and_because("nothing was imported"))?;
     }
-    if described.is_none() {
-        consul::create_bucket(context, bucket).await?;
+    match described {
+        None if is_for_consul => consul::create_bucket(context, bucket).await?,
+        None => create_keyspace(context, bucket).await?,
+        Some(_) => {}
     }
     let mut rows = input.rows()?;
     let mut summary = copy(context, bucket, &mut rows, rows_done).await?;
-    if rows.is_of_consul() {
-        summary.notes.extend(consul::visibility_note(bucket, input.keeps_flags));
+    if let Some(store) = rows.store() {
+        let is_served = described.as_ref().is_none_or(|described| store.is_served_from(described));
+        summary.notes.extend(Placement { store, bucket, is_served }.report(context, "import", &args.source));
     }
     input.forget_progress().map(|()| summary)
+}
+
+/// Creates a bucket that keeps its changes until a client compacts them, as the first write of etcd's API would.
+async fn create_keyspace(context: &Context, bucket: &str) -> Result<(), Failure> {
+    let request = CreateBucketRequest {
+        name: bucket.to_owned(),
+        history_ms: Some(HISTORY_MS_MAX),
+        if_not_exists: true,
+        ..CreateBucketRequest::default()
+    };
+    let created = context.client.create_bucket_with(request).await;
+    created.map(drop).map_err(|error| failed(context, bucket, format!("cannot create bucket `{bucket}`"), &error))
 }
 
 /// Reports progress, apart from the result.

@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::binary::{self, Recognized};
 use super::redis::{self, RedisUrl};
+use super::visibility::Placement;
 use super::{Losses, SourceArgs, consul, etcd, file};
 use crate::keys::key_path::implied_bucket;
 use crate::{Context, Exit, Failure};
@@ -136,13 +137,15 @@ async fn compare_text(
 ) -> Result<(), Failure> {
     let bucket = args.bucket.as_deref().unwrap_or(implied_bucket());
     let mut input = file::Input::open(args, pipe, file::Use::Comparison, bucket, context.connection_options.clone())?;
-    input.keeps_flags = context.client.describe_bucket(bucket).await.is_ok_and(|described| described.has_flags);
+    let described = context.client.describe_bucket(bucket).await.ok();
+    input.keeps_flags = described.as_ref().is_some_and(|described| described.has_flags);
     let mut comparison = Comparison::new(Times::Present);
     comparison.prefix = prefix;
     let mut rows = input.rows()?;
     comparison.add_source(&mut rows, 0)?;
-    if rows.is_of_consul() {
-        report.notes.extend(consul::visibility_note(bucket, input.keeps_flags));
+    if let Some((store, described)) = rows.store().zip(described) {
+        let placement = Placement { store, bucket, is_served: store.is_served_from(&described) };
+        report.notes.extend(placement.report(context, "compare", args));
     }
     comparison.add_bucket(context, bucket).await?;
     report.add(context, bucket, comparison)

@@ -10,7 +10,9 @@ use drey_etcd_api::KeyValue;
 use drey_service::keyspace::{DEFAULT_NAME, name_among};
 use serde_json::json;
 
+use crate::buckets::import::visibility::{Placement, Store};
 use crate::buckets::import::{BATCH_BYTES_MAX, BATCH_ROWS_MAX, Losses, SourceArgs, TIMEOUT_MIN, say};
+use crate::output::note::{self, Note};
 use crate::output::printable;
 use crate::{Context, Failure};
 
@@ -109,6 +111,10 @@ impl Target {
         };
         let endpoints =
             Vec::from_iter(addresses.iter().map(|address| format!("{scheme}://{}", printable(address.as_bytes()))));
+        if !context.output.is_terminal() {
+            let problem = Placement { store: Store::Etcd, bucket, is_served: true }.problem();
+            note::report(problem.map(Note::new));
+        }
         let output = &mut context.output;
         if output.is_json() {
             let line = json!({ "bucket": bucket, "revision": revision, "identities_elsewhere": elsewhere, "endpoints": endpoints, "notes": notes });
