@@ -8,6 +8,7 @@ mod endless_input;
 mod files;
 mod habits;
 mod history;
+mod list_then_watch;
 mod locks;
 mod moves;
 mod private_files;

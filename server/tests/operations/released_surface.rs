@@ -30,6 +30,7 @@ const ON_A_RUNNING_NODE: &[(&str, &str)] = &[
     ("get", "get fruits banana"),
     ("expire", "expire fruits banana 2h"),
     ("scan", "scan fruits"),
+    ("scan", "scan fruits --show-version"),
     ("ls", "ls"),
     ("ls", "ls fruits"),
     ("txn", "txn fruits"),

@@ -22,6 +22,8 @@ struct Listing {
     delimiter: Bytes,
     next: Option<Bytes>,
     read_size: u64,
+    /// The version of the first read.
+    version: Option<u64>,
 }
 
 /// Lists the keys and folders below a prefix.
@@ -33,7 +35,7 @@ pub(crate) async fn list(
 ) -> Result<Printed, Stopped> {
     let bucket = context.client.bucket(bucket);
     let mut lines = EntryLines::new(false);
-    let mut listing = Listing { next: Some(prefix.clone()), prefix, delimiter, read_size: KEYS_MIN };
+    let mut listing = Listing { next: Some(prefix.clone()), prefix, delimiter, read_size: KEYS_MIN, version: None };
     while listing.next.is_some() {
         let found = listing.read_next(&bucket).await?;
         lines.write(&mut context.output, &found)?;
@@ -42,7 +44,7 @@ pub(crate) async fn list(
     if lines.is_empty() && !context.output.is_json() {
         context.output.line("no keys")?;
     }
-    Ok(Printed { has_keys: !lines.is_empty() })
+    Ok(Printed { has_keys: !lines.is_empty(), version: listing.version })
 }
 
 impl Listing {
@@ -52,6 +54,7 @@ impl Listing {
         let mut found = Vec::new();
         let (mut count, mut folder) = (0, None);
         while let Some(chunk) = stream.next_chunk().await? {
+            self.version.get_or_insert(chunk.version);
             for entry in chunk.entries {
                 count += 1;
                 self.next = Some([&entry.key[..], b"\0"].concat().into());

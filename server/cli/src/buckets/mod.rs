@@ -118,6 +118,8 @@ pub struct LsArgs {
     /// List keys with this text behind the prefix as one folder; '' lists them all
     #[arg(long, value_name = "TEXT", default_value = "/")]
     delimiter: OsString,
+    #[command(flatten)]
+    version: scan::VersionOption,
 }
 
 /// A bucket in JSON.
@@ -241,7 +243,11 @@ pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failur
         let bucket = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
         let prefix = Bytes::from(args.prefix.unwrap_or_default().into_vec());
         let printed = folders::list(context, &bucket, prefix.clone(), args.delimiter.into_vec().into()).await;
-        return scan::conclude(context, &bucket, Sought::prefix(prefix), printed).await;
+        return scan::conclude(context, &bucket, Sought::prefix(prefix), args.version, printed).await;
+    }
+    if args.version.show_version {
+        let why = "each bucket has its own versions";
+        return Err(Failure::usage("--show-version needs a bucket", why, &context.suggest("ls BUCKET --show-version")));
     }
     let mut buckets = context
         .client

@@ -19,7 +19,7 @@ use super::object;
 use crate::habits::elsewhere::Sought;
 use crate::habits::words;
 use crate::output::{Output, note, printable};
-use crate::{Context, Failure, history};
+use crate::{Context, Exit, Failure, history};
 
 /// The maximum width of the key and value columns on a terminal, in characters.
 const KEY_WIDTH_MAX: usize = 40;
@@ -65,6 +65,18 @@ pub struct ScanArgs {
     /// snapshot.
     #[arg(long, alias = "single-view")]
     consistent: bool,
+    #[command(flatten)]
+    version: VersionOption,
+}
+
+/// The option of all listings that gives a watch its beginning.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct VersionOption {
+    /// End with a line that has the version of the listing, and the one for `drey watch --from`
+    ///
+    /// A watch from there misses no change. In JSON, the line is {"version":57,"watch_from":58}.
+    #[arg(long)]
+    pub(crate) show_version: bool,
 }
 
 pub(crate) async fn scan(context: &mut Context, args: ScanArgs) -> Result<(), Failure> {
@@ -79,16 +91,19 @@ pub(crate) async fn scan(context: &mut Context, args: ScanArgs) -> Result<(), Fa
         scan = scan.at_version(history::version_at(context, &bucket, at, ReadMode::Linearizable).await?);
     }
     let printed = if args.count {
-        print_count(context, &bucket, scan).await
+        print_count(context, &bucket, scan, args.version).await
     } else {
         print_entries(context, &bucket, scan, args.keys_only, glob).await
     };
-    conclude(context, &bucket, sought, printed).await
+    conclude(context, &bucket, sought, args.version, printed).await
 }
 
 /// What a listing has printed.
 pub(crate) struct Printed {
     pub(crate) has_keys: bool,
+    /// The version of the listing's first view. Later views are newer, so a watch from there may repeat a change that
+    /// the listing has, but it misses none.
+    pub(crate) version: Option<u64>,
 }
 
 /// Why a listing has ended early.
@@ -109,12 +124,25 @@ impl From<io::Error> for Stopped {
     }
 }
 
-async fn print_count(context: &mut Context, bucket: &str, scan: Scan) -> Result<Printed, Stopped> {
+async fn print_count(
+    context: &mut Context,
+    bucket: &str,
+    scan: Scan,
+    option: VersionOption,
+) -> Result<Printed, Stopped> {
+    // A count tells no version, so a read before it does.
+    let version = if option.show_version { version_before(context, bucket, &scan).await? } else { None };
     let count = context.client.bucket(bucket).count(scan).await?;
     // As with `get`, a script gets the plain result.
     let line = if context.output.is_json_explicit() { format!("{{\"count\":{count}}}") } else { count.to_string() };
     context.output.line(&line)?;
-    Ok(Printed { has_keys: count > 0 })
+    Ok(Printed { has_keys: count > 0, version })
+}
+
+/// Returns the version at which a scan would read now.
+async fn version_before(context: &Context, bucket: &str, scan: &Scan) -> Result<Option<u64>, Error> {
+    let mut stream = context.client.bucket(bucket).scan(scan.clone().limit(1).keys_only(true)).await?;
+    Ok(stream.next_chunk().await?.map(|chunk| chunk.version))
 }
 
 async fn print_entries(
@@ -126,8 +154,10 @@ async fn print_entries(
 ) -> Result<Printed, Stopped> {
     let mut stream = context.client.bucket(bucket).scan(scan).await?;
     let mut lines = EntryLines::new(keys_only);
+    let mut version = None;
     // Show each chunk before waiting for the next.
     while let Some(chunk) = stream.next_chunk().await? {
+        version.get_or_insert(chunk.version);
         let entries: Vec<Listed> = chunk.entries.into_iter().map(Listed::Entry).collect();
         lines.write(&mut context.output, &entries)?;
         context.output.finish()?;
@@ -146,7 +176,7 @@ async fn print_entries(
             "no keys"
         })?;
     }
-    Ok(Printed { has_keys: !lines.is_empty() })
+    Ok(Printed { has_keys: !lines.is_empty(), version })
 }
 
 /// Ends a listing. If it has failed or is empty, the user learns where the keys may be.
@@ -154,6 +184,7 @@ pub(crate) async fn conclude(
     context: &mut Context,
     bucket: &str,
     sought: Sought,
+    option: VersionOption,
     printed: Result<Printed, Stopped>,
 ) -> Result<(), Failure> {
     let printed = match printed {
@@ -164,11 +195,30 @@ pub(crate) async fn conclude(
             return Err(scan_failed(context, bucket, &error).with(note));
         }
     };
+    if option.show_version {
+        print_version(context, printed.version)?;
+    }
     context.output.finish()?;
     if !printed.has_keys {
         note::report(words::empty_range(context, "scan {}", bucket, sought).await);
     }
     Ok(())
+}
+
+fn print_version(context: &mut Context, version: Option<u64>) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct VersionLine {
+        version: u64,
+        watch_from: u64,
+    }
+    let version = version.ok_or_else(|| {
+        Failure::new(Exit::Refused, "the listing has no version", "the node has sent none", context.suggest("node"))
+    })?;
+    let watch_from = version.saturating_add(1);
+    if context.output.is_json() {
+        return Ok(context.output.json(&VersionLine { version, watch_from })?);
+    }
+    Ok(context.output.line(&format!("version {version}; to watch the changes after it: --from {watch_from}"))?)
 }
 
 /// Returns the error for a bucket that cannot be read.

@@ -35,6 +35,7 @@ Examples:
   drey watch users alice                        Those of one key
   drey watch users --prefix a --previous        With the values before the changes
   drey watch users alice --count 1              Wait until a key changes
+  drey watch users --from 58                    From the version of `drey scan --show-version`
   drey watch --exec 'echo \"$DREY_KEY: $DREY_VALUE\"'
 
 The command of --exec gets the change as JSON on stdin, and in the variables DREY_BUCKET, DREY_KIND
@@ -214,7 +215,7 @@ fn watch_failed(context: &Context, bucket: &str, error: &Error) -> Failure {
             Failure::new(Exit::NotFound, what, "it was never created, or it was dropped", context.suggest("ls"))
         }
         code => Failure::of_call(format!("cannot watch bucket `{bucket}`"), error, |_| match code {
-            Code::Compacted => context.suggest(&format!("scan {word}")),
+            Code::Compacted => context.suggest(&format!("scan {word} --show-version")),
             _ => context.suggest_for(code),
         }),
     }
