@@ -19,4 +19,5 @@ mod shell;
 mod start;
 mod text_files;
 mod transfers;
+mod undo;
 mod verdicts;

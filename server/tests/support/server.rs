@@ -83,6 +83,11 @@ impl Server {
         }
     }
 
+    /// Returns a bucket as the program that embeds this node sees it.
+    pub(crate) fn embedded_bucket(&self, name: &'static str) -> drey_io::Bucket {
+        self.node.as_ref().unwrap().bucket(name)
+    }
+
     pub(crate) fn address(&self) -> SocketAddr {
         self.node.as_ref().unwrap().address().unwrap()
     }

@@ -1,4 +1,4 @@
-//! Reads a page of the result of a [`Query`].
+//! Reads a page of the result of a [`Query`], or of a scan in a transaction that only reads.
 
 use bytes::Bytes;
 
@@ -6,8 +6,9 @@ use crate::limits::SCAN_PAGE_ENTRIES_MAX;
 use crate::machine::applier::Failure;
 use crate::machine::history::{Order, Past};
 use crate::machine::keyspace::KeyCounts;
-use crate::operation::KeyValue;
 use crate::operation::keyspace::{Found, Query};
+use crate::operation::{KeyValue, RangeRead, TransactionResult};
+use crate::types::Version;
 
 /// The keys that are read at once if the filters may refuse most of them.
 const FILTERED_KEYS: u64 = 256;
@@ -29,6 +30,31 @@ impl Past<'_> {
     ) -> Result<Found, Failure> {
         let version = query.read.at.unwrap_or(self.history.version());
         self.history.check_visible(version)?;
+        self.read_page(query, version, counts, left)
+    }
+
+    /// Reads a range until the allowance is used up. Unlike a query, a scan also reads the versions that the
+    /// compaction of a client has only hidden.
+    pub(super) fn scan(
+        &self,
+        read: &RangeRead,
+        counts: &KeyCounts,
+        left: &mut Allowance,
+    ) -> Result<TransactionResult, Failure> {
+        let version = read.at.unwrap_or(self.history.version());
+        self.history.check_readable(version)?;
+        let query = Query { read: read.clone(), ..Query::new(read.range.clone()) };
+        let found = self.read_page(&query, version, Some(counts), left)?;
+        Ok(TransactionResult::Scan { more: found.more || found.rest.is_some(), entries: found.entries })
+    }
+
+    fn read_page(
+        &self,
+        query: &Query,
+        version: Version,
+        counts: Option<&KeyCounts>,
+        left: &mut Allowance,
+    ) -> Result<Found, Failure> {
         query.read.range.check()?;
         let (mut found, mut bytes) = (Found { rest: Some(query.read.range.clone()), ..Found::default() }, 0);
         while let Some(range) = found.rest.as_ref().filter(|_| left.cost > 0 && bytes < left.reply_bytes) {

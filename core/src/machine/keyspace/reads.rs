@@ -96,11 +96,12 @@ impl Past<'_> {
             Op::Transaction(TransactionOp::Query(query)) => {
                 self.query(query, Some(counts), left).map(TransactionResult::Found)
             }
+            Op::Transaction(TransactionOp::Scan(read)) => self.scan(read, counts, left),
             Op::Transaction(TransactionOp::Transaction(_)) => {
                 let path = nested.next().expect("each nested transaction was decided");
                 self.read_branch(path, counts, left).map(TransactionResult::Transaction)
             }
-            _ => Err(Error::invalid("a transaction that is read can only have queries").into()),
+            _ => Err(Error::invalid("a transaction that is read can only have queries and scans").into()),
         });
         Ok(Branch { succeeded, results: results.collect::<Result<_, _>>()? })
     }

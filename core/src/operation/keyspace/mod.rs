@@ -99,6 +99,9 @@ pub enum KeyspaceRead {
     /// Returns [`Outcome::Found`].
     Query(Query),
     /// Runs a transaction that [only reads](Transaction::only_queries). Returns [`Outcome::Branch`].
+    ///
+    /// The transaction may also have scans, which read the versions that a [`KeyspaceWrite::Compact`] has only
+    /// hidden. The result of a scan has `more` if the reply had no room for all of it.
     Transaction(Transaction),
     /// Returns [`Outcome::Lease`].
     Lease {

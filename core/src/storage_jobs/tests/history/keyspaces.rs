@@ -8,7 +8,7 @@ use crate::operation::keyspace::{
     EventsEnd, EventsRead, Found, ImportStep, ImportedChange, KeyspaceRead, KeyspaceWrite, Lease, Outcome, Query,
     Refusal,
 };
-use crate::operation::{Transaction, TransactionOp};
+use crate::operation::{RangeRead, Transaction, TransactionOp, TransactionResult};
 use crate::storage_jobs::inspection::AtRest;
 use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_KEYSPACES};
 
@@ -138,6 +138,27 @@ fn errors_at_version_2(replica: &mut Replica) -> [Option<&'static str>; 4] {
     ]
 }
 
+/// Scans ranges at a version in one read. Returns the number of keys of each, and whether it has more.
+fn scan_at(replica: &mut Replica, version: u64, ranges: Vec<KeyRange>) -> Result<Vec<(usize, bool)>, &'static str> {
+    let scan = |range| TransactionOp::Scan(RangeRead { at: Some(Version(version)), ..RangeRead::new(range) });
+    let transaction = Transaction::new(Vec::new(), ranges.into_iter().map(scan).collect(), Vec::new());
+    let reply = replica.read(KeyspaceRead::Transaction(transaction).of(name("h"))).map_err(|error| error.code())?;
+    let Outcome::Branch(branch) = outcome(reply) else { panic!("a transaction returns a branch") };
+    let summarize = |result| match result {
+        TransactionResult::Scan { entries, more } => (entries.len(), more),
+        other => panic!("{other:?}"),
+    };
+    Ok(branch.results.into_iter().map(summarize).collect())
+}
+
+#[test]
+fn a_scan_that_a_read_has_no_room_for_has_more() {
+    let mut replica = Replica::keyspace();
+    replica.write(set("00000", vec![0; 1 << 20])).unwrap();
+    let version = replica.version();
+    assert_eq!(scan_at(&mut replica, version, vec![between(0, 1); 2]), Ok(vec![(1, false), (0, true)]));
+}
+
 #[test]
 fn the_compaction_of_a_client_only_hides_what_an_operator_keeps() {
     let cases = [
@@ -152,6 +173,8 @@ fn the_compaction_of_a_client_only_hides_what_an_operator_keeps() {
         replica.change(KeyspaceWrite::Compact { to: Version(4) }).unwrap();
         replica.wait(0);
         assert_eq!(errors_at_version_2(&mut replica), [Some("compacted"); 4]);
+        let scanned = scan_at(&mut replica, 2, vec![KeyRange::default()]);
+        assert_eq!(scanned, if is_kept { Ok(vec![(1, false)]) } else { Err("compacted") });
         let first = |replica: &Replica| replica.machine().histories()[&name("h")].first;
         assert_eq!(first(&replica), Version(if is_kept { 1 } else { 4 }));
         replica.wait(2 * DAY_MS);

@@ -8,16 +8,19 @@ use drey_core::internal::locks::{Action, Guard, GuardedOp, Locking};
 use drey_core::internal::{Command, Reply, Write};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::ReadMode::Linearizable;
-use drey_core::operation::keyspace::{Found, Query};
-use drey_core::operation::{BatchOp, Comparison, Condition, Transaction, TransactionOp};
+use drey_core::operation::keyspace::{Found, KeyspaceRead, Outcome, Query};
+use drey_core::operation::{BatchOp, Comparison, Condition, KeyValue, Transaction, TransactionOp, TransactionResult};
 use drey_core::{Error, Version};
 
 use super::ConsulKeyspace;
 use crate::Call;
 use crate::keys::kv;
+use crate::keyspace::wrong_outcome;
 
 /// The most keys whose flags one call sets.
 const KEYS_MAX: usize = 4_096;
+/// The most keys whose past flags one read scans.
+const SCANS_PER_READ_MAX: usize = 256;
 
 /// Fails if a call would set the flags of too many keys.
 pub fn check_count(keys: usize) -> Result<(), Error> {
@@ -37,6 +40,52 @@ fn without_values(range: KeyRange, at: Option<Version>) -> Query {
     query.read.keys_only = true;
     query.read.at = at;
     query
+}
+
+fn of_key(key: &Key, at: Option<Version>) -> Query {
+    without_values(KeyRange::of_key(key.as_bytes().clone()), at)
+}
+
+/// Returns the flags in the result of a read of one key. A missing key has none.
+fn flags_of(entries: &[KeyValue]) -> u64 {
+    entries.first().map_or(0, |found| found.attributes.flags)
+}
+
+/// Returns the flags that keys had at a version, also if the compaction of a client has hidden that version.
+async fn flags_at(keyspace: ConsulKeyspace<'_>, keys: &[&Key], at: Version) -> Result<Vec<u64>, Error> {
+    // Queries come first, because a read can go to a leader whose program is too old to answer scans.
+    let queried = keyspace.query_all(Linearizable, keys.iter().map(|key| of_key(key, Some(at))).collect()).await;
+    let flags = match queried {
+        Err(error) if matches!(error.plain(), Error::Compacted(_)) => scan_flags_at(keyspace, keys, at).await?,
+        queried => queried?.1.iter().map(|found| flags_of(&found.entries)).collect(),
+    };
+    keyspace.release_reply();
+    Ok(flags)
+}
+
+/// Reads the flags of keys with scans, which see all versions that the history keeps.
+async fn scan_flags_at(keyspace: ConsulKeyspace<'_>, keys: &[&Key], at: Version) -> Result<Vec<u64>, Error> {
+    let mut flags = Vec::with_capacity(keys.len());
+    while flags.len() < keys.len() {
+        let done = flags.len();
+        let scans = keys[done..].iter().take(SCANS_PER_READ_MAX).map(|key| of_key(key, Some(at)).read);
+        let transaction = Transaction::new(Vec::new(), scans.map(TransactionOp::Scan).collect(), Vec::new());
+        keyspace.release_reply();
+        let (_, Outcome::Branch(branch)) =
+            keyspace.0.read(Linearizable, KeyspaceRead::Transaction(transaction)).await?
+        else {
+            return Err(wrong_outcome());
+        };
+        // Large values can use up the effort of a read before its last scan.
+        flags.extend(branch.results.iter().map_while(|result| match result {
+            TransactionResult::Scan { entries, more: false } => Some(flags_of(entries)),
+            _ => None,
+        }));
+        if flags.len() == done {
+            return Err(wrong_outcome());
+        }
+    }
+    Ok(flags)
 }
 
 /// `Buckets.PutWithFlags`.
@@ -76,14 +125,17 @@ pub async fn write_with_former_flags(call: &Call, mut command: Command, at: Vers
         .iter()
         .filter_map(|op| if let BatchOp::Put { key, .. } | BatchOp::Delete { key } = op { Some(key) } else { None })
         .collect();
-    let both = |key: &&Key| [Some(at), None].map(|at| without_values(KeyRange::of_key(key.as_bytes().clone()), at));
-    let flags_of = |found: &Found| found.entries.first().map_or(0, |found| found.attributes.flags);
-    let (_, found) = keyspace.query_all(Linearizable, keys.iter().flat_map(both).collect()).await?;
-    let pairs = keys.iter().zip(found.chunks(2)).filter(|(_, pair)| flags_of(&pair[0]) != flags_of(&pair[1]));
-    let differing: Vec<_> = pairs.map(|(key, pair)| (Key::clone(key), flags_of(&pair[0]))).collect();
-    let is_locked = |pair: &[Found]| pair[1].entries.iter().any(|found| found.attributes.lock.is_some());
-    compare.extend(found.chunks(2).position(is_locked).map(|at| (keys[at].clone(), Condition::Exists(false))));
-    drop(found);
+    let former_flags = flags_at(keyspace, &keys, at).await?;
+    let (_, current) = keyspace.query_all(Linearizable, keys.iter().map(|key| of_key(key, None)).collect()).await?;
+    let mut differing = Vec::new();
+    for ((key, flags), found) in keys.iter().zip(former_flags).zip(&current) {
+        if flags != flags_of(&found.entries) {
+            differing.push((Key::clone(key), flags));
+        }
+    }
+    let is_locked = |found: &Found| found.entries.iter().any(|found| found.attributes.lock.is_some());
+    compare.extend(current.iter().position(is_locked).map(|at| (keys[at].clone(), Condition::Exists(false))));
+    drop(current);
     keyspace.release_reply();
     let reply = kv::write(call, command).await?;
     if let Reply::Txn { succeeded: true, version, .. } = reply
