@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use drey_client::proto::import_request::{Key, Lease, Step};
 use drey_client::proto::{ImportRequest, ImportResponse};
-use drey_etcd_api::{EmptyRequest, LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveResponse, WatchResponse};
+use drey_etcd_api::{
+    EmptyRequest, KeyValue, LeaseLeasesResponse, LeaseRequest, LeaseTimeToLiveResponse, WatchResponse,
+};
 use futures_util::future::try_join_all;
 use tokio::time::Instant;
 use tonic::{Code, Status};
@@ -82,6 +84,13 @@ pub(super) struct Received {
     pub last_put: i64,
 }
 
+/// Fails if a keyspace cannot hold one of these keys. The error names that key.
+fn check_all<'a>(keys: impl Iterator<Item = &'a KeyValue>) -> Result<(), Failure> {
+    let mut survey = Survey::default();
+    keys.for_each(|key| check(key, &mut survey.left_out));
+    survey.check()
+}
+
 impl Received {
     pub(super) fn add(&mut self, response: Option<WatchResponse>) -> Result<(), Stopped> {
         let response = response.ok_or_else(|| Status::unavailable("it has ended the watch"))?;
@@ -92,6 +101,7 @@ impl Received {
                 reason => Status::aborted(reason).into(),
             });
         }
+        check_all(response.events.iter().filter_map(|event| event.kv.as_ref()))?;
         for mut change in response.events.into_iter().filter_map(|event| event.kv).map(key) {
             if let Some(before) = self.changes.last_mut() {
                 before.is_last = before.version != change.version;
@@ -168,9 +178,7 @@ impl<'a> Copy<'a> {
         while let Some((_, start)) = self.unfinished.clone() {
             let (keys, next) = self.source.page(revision, start).await?;
             count += keys.len() as u64;
-            let mut survey = Survey::default();
-            keys.iter().for_each(|key| check(key, &mut survey.left_out));
-            survey.check()?;
+            check_all(keys.iter())?;
             self.send(Step::Keys, &at, keys.into_iter().map(key).collect()).await?;
             self.unfinished = next.map(|next| (revision, next));
             progress.set(count);
