@@ -226,3 +226,13 @@ fn the_backups_of_earlier_versions_replay_to_the_same_keys() {
         run(&home, &cluster, "drop past").failed(5, &["is protected"]);
     }
 }
+
+/// A lifecycle rule of the store would otherwise reach the only base of such a group.
+#[test]
+fn a_group_without_writes_gets_new_bases() {
+    let (home, cluster) = (Home::new(), Cluster::start_single_with(&["--groups", "1"]));
+    json(&home, &cluster, "backup to store --keep 1s");
+    let first = until("the first base", || objects(&home, "/base-").into_iter().next());
+    until("the first base goes", || (!first.exists()).then_some(()));
+    assert_eq!(json(&home, &cluster, "backup restore store default=copy")["buckets"], 1);
+}
