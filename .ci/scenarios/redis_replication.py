@@ -7,6 +7,7 @@ optimized program.
 import contextlib
 import json
 import random
+import re
 import signal
 import sys
 import time
@@ -137,6 +138,58 @@ def earlier_release(cleanup, directory):
         check(found == (code, keys, b"OK"), f"{option} after {len(later_writes)} writes of a program")
 
 
+def replica_as_source(cleanup: contextlib.ExitStack, directory: Path) -> None:
+    """A replica names its selected database in its copy, and sends no SELECT until its primary does."""
+    primary, replica = with_replica(cleanup, directory)
+    drey = Drey(cleanup, directory)
+    primary.ask("SET", "k", "zero")
+    primary.ask_all([("SET", "k", "one"), ("WAIT", 1, 0)], database=1)
+    following = follow(cleanup, drey, replica)
+    primary.ask("SET", "k", "new", database=1)
+
+    def values() -> list[bytes]:
+        return [drey.ask("GET", "k", database=database) for database in (0, 1)]
+
+    until("the write arrives", lambda: b"new" in values())
+    check(values() == [b"zero", b"new"], "the first write through a replica arrives in its database")
+    following.kill()
+
+    primary.kill()
+    until("the replica notices the loss", lambda: info(replica, "master_link_status") == "down")
+    done = Drey(cleanup, directory).run("import", f"redis://{replica.address}")
+    check(done.returncode == 5 and "without a link" in done.stderr, "a replica without its primary is refused")
+
+
+def advised_rights(cleanup: contextlib.ExitStack, directory: Path) -> None:
+    source = Redis(cleanup, directory, *NO_DELAY).start()
+    drey = Drey(cleanup, directory)
+    source.ask("SET", "k", "three", database=3)
+    source.ask("ACL", "SETUSER", "copier", "on", ">pw")
+    url = f"redis://copier:pw@{source.address}/3"
+    (rights,) = re.findall(r"~\*.*", drey.run("import", url).stderr)
+    source.ask("ACL", "SETUSER", "copier", *rights.split())
+    drey.must("import", url)
+    check(drey.ask("GET", "k", database=3) == b"three", f"the advised rights suffice for any database: {rights}")
+
+
+def switch(cleanup: contextlib.ExitStack, directory: Path) -> None:
+    """The programs stand still during the switch, but fields go on to expire."""
+    hashes = 5_000
+    source = Redis(cleanup, directory, *NO_DELAY).start()
+    drey = Drey(cleanup, directory)
+    # One field expires every 30 ms, for ten minutes.
+    fill = """for field = 1, 4 * ARGV[1] do
+        local key = 'user:' .. field % ARGV[1]
+        redis.call('HSETEX', key, 'PX', 30 * field, 'FIELDS', 1, field, 'token')
+    end"""
+    source.ask("EVAL", fill, 0, hashes)
+    following = follow(cleanup, drey, source)
+    reads_before = int(info(source, "total_reads_processed"))
+    check(following.switch() == 0, f"the import switches while fields expire: {following.said()[-120:]!r}")
+    reads = int(info(source, "total_reads_processed")) - reads_before
+    check(reads < hashes / 5, f"the switch takes {reads} round trips for {hashes} hashes")
+
+
 class ThreeNodes(Drey):
     def __init__(self, cleanup, directory):
         self.cluster = Cluster(directory, [directory / f"n{number}" for number in range(3)])
@@ -263,8 +316,9 @@ def million(_cleanup, directory):
 
 
 def script(_cleanup, directory):
-    parts = {part.__name__: part for part in (resumption, importing_state, earlier_release, faults, million)}
-    for argument in sys.argv[1:] or [*list(parts)[:3], *(f"faults={seed}" for seed in range(SEEDS))]:
+    usual = (resumption, importing_state, earlier_release, replica_as_source, advised_rights, switch)
+    parts = {part.__name__: part for part in (*usual, faults, million)}
+    for argument in sys.argv[1:] or [*list(parts)[: len(usual)], *(f"faults={seed}" for seed in range(SEEDS))]:
         name, *seeds = argument.split("=")
         own = directory / argument
         own.mkdir()

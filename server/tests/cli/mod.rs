@@ -9,6 +9,7 @@ mod files;
 mod habits;
 mod history;
 mod list_then_watch;
+mod live_sources;
 mod locks;
 mod moves;
 mod private_files;

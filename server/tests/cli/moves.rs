@@ -90,6 +90,9 @@ fn a_snapshot_for_etcd_returns_with_its_revisions_and_leases() {
         let ttl_ms = run(read).done().json()["ttl_ms"].as_u64().unwrap();
         assert!((600_000..=900_000).contains(&ttl_ms), "{read}: {ttl_ms}");
     }
+    run("export copy rows.jsonl").done();
+    let rows = std::fs::read_to_string(directory.path().join("rows.jsonl")).unwrap();
+    assert_eq!(Vec::from_iter(rows.lines().map(|row| row.contains("ttl_ms"))), [false, true], "{rows}");
 }
 
 #[test]
@@ -170,4 +173,11 @@ fn a_bucket_refuses_other_writers_until_its_import_is_aborted() {
     assert!(listed.contains(&format!(r#""importing":{{"source":"Redis at {}""#, server.address())), "{listed}");
     assert_eq!(run("import --abort copy").done().json()["has_copy"], true);
     redis.check("RPUSH jobs new", ":2");
+}
+
+#[test]
+fn several_urls_in_a_flag_of_etcd_are_refused_with_their_own_reason() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut start = command("", ["start", "--listen-client-urls", "http://127.0.0.1:1,http://127.0.0.2:1"]);
+    finish(start.current_dir(&directory).spawn().unwrap()).failed(2, &["name one URL"]);
 }

@@ -28,6 +28,8 @@ fn commands_from_a_pipe_are_run() {
     assert!(help.text().contains("SELECT") && help.text().contains("\nEXPIRE key seconds [NX|XX|GT|LT]\n"), "{help:?}");
     let own = shell(&cluster, "create b\nselect b\ndrey set k v --ttl 1h\nget k\ndrey scan --count\ndrop b").done();
     assert!(own.text().contains("}\nv\n1\n{\"name\":\"b\",\"dropped\":true}"), "{own:?}");
+    let history = shell(&cluster, "create past --history 1h\nhistory past").done();
+    assert!(history.text().contains(r#"{"bucket":"past","history":{"keep_ms":3600000,"#), "{history:?}");
     assert_eq!(shell(&cluster, "drey get nobody").code, Some(1));
     assert_eq!(shell(&cluster, "multi\nls").code, Some(2));
     assert_eq!(shell(&cluster, "get \"open").code, Some(2));
