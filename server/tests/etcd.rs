@@ -140,6 +140,28 @@ fn progress_is_neither_ahead_of_a_watcher_nor_behind_one() {
 }
 
 #[test]
+fn one_stream_has_a_watcher_for_each_of_thousands_of_keys() {
+    const WATCHERS: usize = 5_000;
+    let server = Server::start();
+    run(async {
+        let channel = server.channel().await;
+        let create = |number: usize| {
+            let create = WatchCreateRequest { key: number.to_string().into(), ..Default::default() };
+            WatchRequest { create_request: Some(create), ..WatchRequest::default() }
+        };
+        let requests = stream::iter((1..=WATCHERS).map(create)).chain(stream::pending());
+        let mut responses: Streaming<WatchResponse> = open(&channel, "/etcdserverpb.Watch/Watch", requests).await;
+        for _ in 0..WATCHERS {
+            let response = responses.message().await.unwrap().unwrap();
+            assert!(response.created && !response.canceled, "{response:?}");
+        }
+        let revision = put(&channel, WATCHERS.to_string(), 1).await;
+        let events = responses.message().await.unwrap().unwrap().events;
+        assert_eq!(events[0].kv.as_ref().unwrap().mod_revision, revision);
+    });
+}
+
+#[test]
 fn a_burst_of_keep_alives_with_a_frame_for_each_is_answered() {
     const COUNT: usize = 20_000;
     let server = Server::start();

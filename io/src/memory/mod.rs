@@ -290,6 +290,14 @@ mod tests {
         assert_eq!(MemoryPlan::new(768 << 20).store_threads(64), 1);
     }
 
+    /// All data can be in the buckets of one shard.
+    #[test]
+    fn the_caches_of_the_store_do_not_shrink_with_more_shards() {
+        let plan = MemoryPlan::new(4 << 30);
+        let [one, eight] = [1, 8].map(|shards| plan.store_options(shards));
+        assert_eq!((eight.cache_bytes, eight.value_cache_bytes), (one.cache_bytes, one.value_cache_bytes));
+    }
+
     #[test]
     fn the_stores_of_five_nodes_without_limits_leave_half_of_their_machine() {
         for machine in [1 << 30, 8 << 30, 256 << 30] {

@@ -463,3 +463,16 @@ fn writes_that_return_large_values_wait_for_their_memory() {
         }
     });
 }
+
+/// A small payload can unpack to megabytes, which then wait for a thread.
+#[test]
+fn restored_functions_hold_memory_while_they_load() {
+    let node = Node::start(&["--max-script-time", "1m"]);
+    // The payload has one library with its length, then the version of the format, and then the checksum.
+    let library = b"\xf5\x24#!lua name=endless\nwhile true do end";
+    let payload = [&library[..], &10_u16.to_le_bytes(), &0x9d0c_01c2_f2ec_75bf_u64.to_le_bytes()].concat();
+    let head = format!("*3\r\n$8\r\nFUNCTION\r\n$7\r\nRESTORE\r\n${}\r\n", payload.len());
+    let mut redis = node.redis(&node.greedy);
+    redis.0.get_mut().write_all(&[head.as_bytes(), &payload, b"\r\n"].concat()).unwrap();
+    node.wait_for_use("buffer_bytes", |used| used >= 1 << 20);
+}

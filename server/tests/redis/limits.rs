@@ -282,3 +282,23 @@ fn a_script_ends_although_its_keys_keep_expiring() {
     let lasting = format!("{KEYS} if redis.call('PTTL', i) == -1 then return i end end return 0");
     assert_eq!(call(&mut client, &["EVAL", &lasting, "0"]), ":0");
 }
+
+/// Each entry that a consumer reads is noted with the consumer's name.
+#[test]
+fn the_pending_entries_of_a_stream_end_at_the_reserve_of_a_full_bucket() {
+    let (cluster, mut client) = single();
+    drey(&cluster, "create small --max-bytes 100000").done();
+    client.request("SELECT small");
+    assert_eq!(
+        call(&mut client, &["EVAL", "for _ = 1, 100 do redis.call('XADD', 's', '*', 'a', 'b') end", "0"]),
+        "$-1"
+    );
+    assert_eq!(client.request("XGROUP CREATE s workers 0"), "+OK");
+    let consumer = x(50_000);
+    assert_eq!(call(&mut client, &["XGROUP", "CREATECONSUMER", "s", "workers", &consumer]), ":1");
+    assert!((0..100).any(|_| client.request(&format!("RPUSH filler {}", x(5_000))).starts_with("-OOM")));
+
+    let read = ["XREADGROUP", "GROUP", "workers", &consumer, "COUNT", "1", "STREAMS", "s", ">"];
+    let replies: Vec<String> = (0..100).map(|_| call(&mut client, &read)).collect();
+    assert!(replies[0].ends_with(" a b") && replies[99].starts_with("-OOM"), "{} {}", replies[0], replies[99]);
+}

@@ -82,3 +82,28 @@ fn move_in<T: Copy + Ord>(index: &mut SortedSet<(T, BucketName)>, name: &BucketN
         index.extend(new.map(|new| (new, name.clone())));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::history::Mark;
+
+    #[test]
+    fn only_histories_with_work_are_listed_and_the_earliest_comes_first() {
+        let name = |text: &'static str| BucketName::new(text).expect("a name");
+        let changed_at = |clock_ms| History {
+            keep_ms: 60_000,
+            oldest: Some(Mark { clock_ms, ..Mark::default() }),
+            ..History::default()
+        };
+        let histories = [("idle", History::default()), ("later", changed_at(9_000)), ("sooner", changed_at(5_000))];
+        let mut schedule = Schedule::of(&histories.into_iter().map(|(text, history)| (name(text), history)).collect());
+        assert_eq!(schedule.listed.len(), 2);
+        assert_eq!(schedule.due_compaction(60_000), None);
+        for due in ["sooner", "later"] {
+            assert_eq!(schedule.due_compaction(90_000), Some(name(due)));
+            schedule.update(&name(due), Some(&History::default()));
+        }
+        assert_eq!(schedule, Schedule::default());
+    }
+}

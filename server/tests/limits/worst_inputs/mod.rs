@@ -9,6 +9,7 @@ mod crowds;
 mod etcd;
 mod grpc;
 mod measured_node;
+mod needless_work;
 mod neighbor;
 mod nested_fields;
 mod redis;

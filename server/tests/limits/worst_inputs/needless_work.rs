@@ -1,0 +1,85 @@
+//! Checks that the cost of a call does not grow with data or clients that it has no use for.
+
+use std::io::BufReader;
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
+use super::measured_node::MeasuredNode;
+use crate::support::http::Client;
+use crate::support::redis::Redis;
+use crate::support::server::TIMEOUT;
+
+const LIMITS: &str = "--memory 768MiB";
+
+fn connect(node: &MeasuredNode) -> Client {
+    Client::connect_to(node.address.parse().unwrap())
+}
+
+#[test]
+fn the_count_of_an_intersection_stops_at_its_limit() {
+    let mut node = MeasuredNode::start(LIMITS);
+    drop(connect(&node));
+    let mut redis = Redis(BufReader::new(TcpStream::connect(&node.address).unwrap()));
+    let fill = "for i = 1, 2000 do local member = string.rep('m', 500) .. i \
+                redis.call('SADD', 'set', member) redis.call('SADD', 'twin', member) \
+                redis.call('ZADD', 'zset', 1, member) end";
+    assert_eq!(redis.request(&format!("EVAL \"{fill}\" 0")), "$-1");
+    for command in ["SINTERCARD 2 set twin", "ZINTERCARD 2 zset set"] {
+        let (all, whole) = node.measure(command, || redis.request(command));
+        // Other work of the node only adds to a sample.
+        let samples = (0..5).map(|_| {
+            let (first, limited) = node.measure(command, || redis.request(&format!("{command} LIMIT 1")));
+            assert_eq!([&all, &first], [":2000", ":1"]);
+            limited.read_bytes
+        });
+        let least_bytes = samples.min().unwrap();
+        assert!(4 * least_bytes < whole.read_bytes, "{command}: {least_bytes} bytes, and {whole:?} without a limit");
+    }
+}
+
+#[test]
+fn a_put_copies_nothing_of_the_other_histories_in_its_group() {
+    const HISTORIES: usize = 300;
+    let mut node = MeasuredNode::start(LIMITS);
+    let mut client = connect(&node);
+    let mut created = 0;
+    let [alone_bytes, crowded_bytes] = [1, HISTORIES].map(|histories| {
+        for number in created..histories {
+            client.request(&format!("PUT /v1/buckets/b{number}"), "", r#"{"history_ms":3600000}"#).json(201);
+        }
+        created = histories;
+        let mut put = || client.request("PUT /v1/buckets/b0/keys/k", "", "v").json(200);
+        (0..20).map(|_| node.measure("a put", &mut put).1.allocated_bytes).min().unwrap()
+    });
+    assert!(crowded_bytes < 2 * alone_bytes, "{alone_bytes} bytes alone, and {crowded_bytes} beside others");
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn waiters_for_a_lock_that_does_not_move_read_only_their_neighbors() {
+    const WAITERS: u64 = 100;
+    /// A waiter checks its place every ten seconds, so each has done that at least once in this time.
+    const OBSERVED: Duration = Duration::from_secs(12);
+    let mut node = MeasuredNode::start(LIMITS);
+    let mut client = connect(&node);
+    let mut post =
+        |path: &str, body: Value| client.request(&format!("POST /v3/{path}"), "", body.to_string()).json(200);
+    let mut waiters = Vec::new();
+    for lease in 1..=WAITERS {
+        post("lease/grant", json!({"TTL": 900, "ID": lease}));
+        let body = json!({"name": "bA==", "lease": lease}).to_string();
+        let head = format!("POST /v3/lock/lock HTTP/1.1\r\nhost: drey\r\ncontent-length: {}\r\n\r\n", body.len());
+        let mut waiter = connect(&node);
+        waiter.send((head + &body).as_bytes());
+        waiters.push(waiter);
+        let deadline = Instant::now() + TIMEOUT;
+        let queue = json!({"key": "bC8=", "range_end": "bDA=", "count_only": true});
+        while post("kv/range", queue.clone())["count"] != lease.to_string() {
+            assert!(Instant::now() < deadline, "waiter {lease} does not enter the queue");
+        }
+    }
+    let ((), cost) = node.measure("the wait", || std::thread::sleep(OBSERVED));
+    assert!((WAITERS..WAITERS * WAITERS / 4).contains(&cost.read_records), "{cost:?}");
+}
