@@ -7,6 +7,7 @@ import urllib.request
 import browser
 import resp
 from browser import expect
+from cluster import Node
 from harness import check
 
 
@@ -192,6 +193,16 @@ def revert(user, node):
     check(values(node, "setup") == expected, "a revert keeps what somebody has changed since its preview")
 
 
+def key_of_a_folder(user: browser.User, node: Node) -> None:
+    """Consul and APISIX store a key with the name of each folder."""
+    request(node, "folders", "PUT", b"{}")
+    for key in ("billing/pool", "checkout/", "checkout/pool"):
+        put(node, f"folders/keys/{key}", b"1")
+    user.go("#/data/folders?split=%2F&key=checkout%2Fpool")
+    expect(user.page.get_by_role("treeitem")).to_contain_text(["billing/", "checkout/", "(the prefix itself)", "pool"])
+    check(True, "an open folder keeps its row beside the key of its name")
+
+
 def run(user, node):
-    for part in (objects, collections, deleted_keys, revert):
+    for part in (objects, collections, deleted_keys, revert, key_of_a_folder):
         part(user, node)

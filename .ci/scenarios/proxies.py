@@ -10,6 +10,7 @@ import os
 import pathlib
 import queue
 import re
+import signal
 import socket
 import subprocess
 import time
@@ -194,6 +195,26 @@ def login(name: str, address: str, token: str) -> None:
     check(ask(address, "GET", "/kv/a").status == 401, f"{name}: the next client needs its own token")
 
 
+def silent_node(address: str, cluster: Cluster) -> None:
+    """A client without a timeout would wait for ever at a node that neither answers nor closes its connections."""
+    host, port = address.split(":")
+    with socket.create_connection((host, int(port)), WITHIN_S) as connection, connection.makefile("rwb", 0) as stream:
+        stream.write(b"INFO server\r\n")
+        name = next(line for line in stream if line.startswith(b"drey_node:")).partition(b":")[2].strip().decode()
+        (node,) = (node for node in cluster.nodes if node.name == name)
+        node.process.send_signal(signal.SIGSTOP)
+        try:
+            with contextlib.suppress(ConnectionResetError):
+                stream.read()
+            has_ended = True
+        except TimeoutError:
+            has_ended = False
+        finally:
+            node.process.send_signal(signal.SIGCONT)
+    check(has_ended, "haproxy ends the connections of a silent node")
+    wait_until(lambda: ask(node.address, "GET", "/readyz").status == 200, "the node is ready again")
+
+
 def fronts(proxies: dict[str, dict[str, str]], ports: dict[str, list[str]]) -> Iterator[tuple[str, str]]:
     """Returns a name and the address of each of these ports, and of those for plain TCP."""
     for name, addresses in proxies.items():
@@ -223,6 +244,7 @@ def script(cleanup: contextlib.ExitStack, directory: pathlib.Path) -> None:
     ask(nodes[0], "PUT", "/v1/buckets/default/keys/late", b"news").read()
     for later in streams:
         later()
+    silent_node(proxies["haproxy"]["8082"], cluster)
 
     token = json.load(ask(nodes[0], "POST", "/v1/tokens", b'{"name": "root", "admin": true}'))["token"]
     for front in for_http:

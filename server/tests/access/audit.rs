@@ -1,11 +1,14 @@
 //! Tests that large deletes leave a line in the audit log, whose version undoes them.
 
+use std::io::BufReader;
+use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use crate::support::http::Client;
 use crate::support::processes::Cluster;
+use crate::support::redis::Redis;
 
 /// Waits for the line of an action.
 fn line(cluster: &Cluster, action: &str) -> String {
@@ -58,4 +61,19 @@ fn the_logged_version_undoes_an_emptying() {
     assert_eq!(cluster.command(0, &["get", "config", "k", "--at", version])["value"], "v");
     cluster.command(0, &["drop", "config"]);
     assert!(self::line(&cluster, "drop bucket config").contains("restore_to=20"));
+}
+
+#[test]
+fn a_flush_of_redis_is_logged_for_each_bucket_with_its_caller() {
+    let cluster = Cluster::start_single();
+    let created = cluster.command(0, &["token", "create", "janitor", "--admin"]);
+    let mut redis = Redis(BufReader::new(TcpStream::connect(cluster.address(0)).unwrap()));
+    let login = format!("AUTH {}", created["token"].as_str().unwrap());
+    for command in [&login, "SET k v", "SELECT 1", "SET k v", "FLUSHALL"] {
+        assert_eq!(redis.request(command), "+OK", "{command}");
+    }
+    for bucket in ["default", "db1"] {
+        let line = line(&cluster, &format!("empty bucket {bucket}"));
+        assert!(line.contains("janitor"), "{line}");
+    }
 }

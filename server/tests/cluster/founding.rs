@@ -99,3 +99,25 @@ fn two_founders_that_lost_their_disks_form_no_cluster() {
         assert!(cluster.log(node).contains("lost its data directory"), "{}", cluster.log(node));
     }
 }
+
+/// A node that restarts after a crash learns the cluster's data format again, and must not take it for an old one.
+#[test]
+fn a_restarted_node_gives_no_final_error_before_it_knows_the_format() {
+    const SCRIPT: &str = "EVAL \"redis.call('KEYS', '*') return redis.call('SET', 'k', 1)\" 0";
+    let mut cluster = Cluster::start_with(&["--groups", "1"]);
+    wait_until(&cluster, "a script is served", || {
+        cluster.wait_until_listening(0);
+        redis(&cluster, 0, SCRIPT) == "+OK"
+    });
+    (0..3).for_each(|node| cluster.kill(node));
+
+    cluster.start_node(0);
+    let answer = request(&cluster, 0, "PUT /v1/buckets/b", r#"{"history_ms":60000}"#);
+    assert_eq!(answer.status, 503, "{}", answer.text());
+    cluster.start_node(1);
+    wait_until(&cluster, "the script is served again", || {
+        let reply = redis(&cluster, 0, SCRIPT);
+        assert!(!reply.starts_with("-ERR"), "{reply}");
+        reply == "+OK"
+    });
+}

@@ -16,4 +16,5 @@ mod scripts;
 pub(crate) mod server;
 mod sessions;
 mod stalls;
+mod tools;
 mod tracking;

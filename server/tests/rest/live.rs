@@ -67,6 +67,19 @@ fn a_watcher_receives_the_selected_calls() {
 }
 
 #[test]
+fn a_range_of_etcd_is_shown_with_its_call_and_its_key() {
+    let server = Server::start();
+    let mut client = Client::connect(&server);
+    // As above, no other test may use this bucket.
+    let mut watcher = Events::open(&server, "/v1/tail?kind=call&bucket=tailed-keyspace", "");
+    let pods = r#"{"key":"L3BvZHMv","range_end":"L3BvZHMw"}"#;
+    client.request("POST /v3/kv/range", "drey-bucket: tailed-keyspace\r\n", pods).json(200);
+    watcher.read_until("}\n\n");
+    let call = &watcher.all()[0];
+    assert_eq!([&call["command"], &call["key"]], ["KV/Range", "/pods/"]);
+}
+
+#[test]
 fn without_follow_the_stream_ends() {
     let server = Server::start();
     let mut client = Client::connect(&server);
