@@ -301,6 +301,8 @@ impl<B: Backend> Call<B> {
     ) -> Result<Reply, Error> {
         loop {
             self.check_reply_size(needed)?;
+            // The call must not wait for the memory that it has reserved for the reply which did not fit.
+            self.reply.take();
             let read_again = read.up_to(self.client.expect_reply(needed));
             match self.reserve_and_ask(Operation::Read(group, mode, read_again), Cost::default(), left_ms).await? {
                 Reply::TooLarge { bytes, read: larger } => (needed, read) = (bytes, *larger),
