@@ -6,7 +6,7 @@ use drey_core::operation::ReadMode;
 use drey_core::operation::keyspace::{Lease, Query};
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
-use drey_etcd_api::{EmptyRequest, SnapshotResponse};
+use drey_etcd_api::{EmptyRequest, SnapshotPartResponse};
 use drey_etcd_files::SnapshotWriter;
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
@@ -32,6 +32,8 @@ pub(crate) struct Snapshot {
     /// The second pass, until its end.
     pass: Option<Pass>,
     unsent: Bytes,
+    /// The size of the database that is not sent yet. Some clients stop reading when a message says that it is 0.
+    remaining_bytes: u64,
     /// etcd sends it in a message of its own.
     checksum: Option<Bytes>,
 }
@@ -55,8 +57,8 @@ fn all_keys(version: Version) -> Option<Query> {
 }
 
 impl Pass {
-    /// Makes the first pass, and returns the second one.
-    async fn after_measuring(keyspace: Keyspace<'_>) -> Served<Pass> {
+    /// Makes the first pass, and returns the second one with the size of the database.
+    async fn after_measuring(keyspace: Keyspace<'_>) -> Served<(Pass, u64)> {
         keyspace.call.require(Permission::Admin, keyspace.name, "snapshot")?;
         refuse_empty(Keyspace { call: &keyspace.call.new_part(TIMEOUT_DEFAULT_MS), ..keyspace }).await?;
         let lease_memory = keyspace.call.new_part(TIMEOUT_DEFAULT_MS);
@@ -65,7 +67,8 @@ impl Pass {
         let writer = SnapshotWriter::measuring(version.0.cast_signed());
         let mut pass = Pass { writer, version, next_keys: all_keys(version), leases, next_lease: 0, lease_memory };
         while pass.step(Keyspace { call: &keyspace.call.new_part(TIMEOUT_DEFAULT_MS), ..keyspace }).await?.1 {}
-        Ok(Pass { writer: pass.writer.second_pass(), next_keys: all_keys(version), next_lease: 0, ..pass })
+        let bytes = pass.writer.database_bytes();
+        Ok((Pass { writer: pass.writer.second_pass(), next_keys: all_keys(version), next_lease: 0, ..pass }, bytes))
     }
 
     /// Returns the next bytes of the file, and whether more follow.
@@ -140,14 +143,23 @@ impl Responder for Snapshot {
     type Request = EmptyRequest;
 
     fn new(context: StreamContext, requests: BoxedLocal<Served<EmptyRequest>>) -> Snapshot {
-        Snapshot { context, request: Some(requests), pass: None, unsent: Bytes::new(), checksum: None }
+        Snapshot {
+            context,
+            request: Some(requests),
+            pass: None,
+            unsent: Bytes::new(),
+            remaining_bytes: 0,
+            checksum: None,
+        }
     }
 
     async fn next(&mut self) -> Served<Option<Outgoing>> {
         let keyspace = self.context.keyspace();
         if let Some(mut requests) = self.request.take() {
             requests.try_next().await?;
-            self.pass = Some(Box::pin(Pass::after_measuring(keyspace)).await?);
+            let (pass, database_bytes) = Box::pin(Pass::after_measuring(keyspace)).await?;
+            self.pass = Some(pass);
+            self.remaining_bytes = database_bytes;
             keyspace.call.audit_export("etcd snapshot", keyspace.name);
         }
         while self.unsent.is_empty() {
@@ -165,6 +177,8 @@ impl Responder for Snapshot {
             }
         }
         let blob = self.unsent.split_to(self.unsent.len().min(BLOB_BYTES_MAX));
-        self.context.part(SnapshotResponse { header: None, blob }).await
+        // The checksum comes after the database, and is not counted.
+        self.remaining_bytes = self.remaining_bytes.saturating_sub(blob.len() as u64);
+        self.context.part(SnapshotPartResponse { remaining_bytes: self.remaining_bytes, blob }).await
     }
 }

@@ -5,7 +5,7 @@ use bytes::BufMut;
 
 use crate::bolt::*;
 
-const PAGE_BYTES: usize = 4 << 10;
+pub(crate) const PAGE_BYTES: usize = 4 << 10;
 /// So many children fit into a page, with the keys that etcd has.
 const CHILDREN_MAX: usize = 100;
 const FREE_LIST_PAGE: u64 = 2;

@@ -9,7 +9,7 @@ use drey_etcd_api::KeyValue;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-use crate::bolt_writer::BoltWriter;
+use crate::bolt_writer::{BoltWriter, PAGE_BYTES};
 use crate::{COMPACTION_FINISHED, COMPACTION_SCHEDULED, KEYS, LEASES, Lease, META};
 
 /// The tools of etcd expect these to exist.
@@ -50,6 +50,12 @@ impl SnapshotWriter {
     /// Returns the number of pages so far.
     pub fn pages(&self) -> u64 {
         self.bolt.pages
+    }
+
+    /// Returns the size of the database so far. The checksum is no part of it.
+    #[doc(hidden)]
+    pub fn database_bytes(&self) -> u64 {
+        self.pages() * PAGE_BYTES as u64
     }
 
     /// Adds a key.

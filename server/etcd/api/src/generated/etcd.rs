@@ -1582,6 +1582,27 @@ pub struct SnapshotResponse {
     )]
     pub blob: ::prost::bytes::Bytes,
 }
+/// The same message with the fields that a node sends. The Rust type of the one above is released, and cannot grow.
+#[derive(serde::Serialize)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotPartResponse {
+    #[prost(uint64, tag = "2")]
+    #[serde(
+        rename = "remaining_bytes",
+        alias = "remainingBytes",
+        with = "crate::json::One::<crate::json::Plain>",
+        skip_serializing_if = "crate::json::is_default"
+    )]
+    pub remaining_bytes: u64,
+    #[prost(bytes = "bytes", tag = "3")]
+    #[serde(
+        rename = "blob",
+        alias = "blob",
+        with = "crate::json::One::<crate::json::Plain>",
+        skip_serializing_if = "crate::json::is_default"
+    )]
+    pub blob: ::prost::bytes::Bytes,
+}
 #[derive(serde::Deserialize)]
 #[serde(default)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
