@@ -18,13 +18,17 @@ use crate::support::http::Client;
 use crate::support::processes::Cluster;
 use crate::support::server::{Server, TIMEOUT, run, unary};
 
-async fn put(channel: &Channel, key: impl Into<Bytes>, bytes: usize) -> i64 {
+pub(crate) async fn put(channel: &Channel, key: impl Into<Bytes>, bytes: usize) -> i64 {
     let request = PutRequest { key: key.into(), value: vec![7; bytes].into(), ..PutRequest::default() };
     let response: PutResponse = unary(channel, "/etcdserverpb.KV/Put", request).await.unwrap().into_inner();
     response.header.unwrap().revision
 }
 
-async fn open<Q, A>(channel: &Channel, path: &str, requests: impl Stream<Item = Q> + Send + 'static) -> Streaming<A>
+pub(crate) async fn open<Q, A>(
+    channel: &Channel,
+    path: &str,
+    requests: impl Stream<Item = Q> + Send + 'static,
+) -> Streaming<A>
 where
     Q: Message + 'static,
     A: Message + Default + 'static,

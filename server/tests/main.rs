@@ -12,6 +12,7 @@ mod conformance;
 mod consul;
 mod durability;
 mod etcd;
+mod etcd_streams;
 mod grpc;
 mod limits;
 mod operations;

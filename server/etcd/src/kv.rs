@@ -1,13 +1,12 @@
 //! The service `KV`.
 
-use drey_core::operation::keyspace::{self, Query};
 use drey_core::operation::{ReadMode, Transaction, TransactionOp};
 use drey_etcd_api::{
     DeleteRangeRequest, DeleteRangeResponse, Header, HeaderResponse, PutRequest, PutResponse, RangeRequest,
     RangeResponse, RangeStreamResponse, RequestOp, ResponseOp, RevisionRequest, TxnRequest, TxnResponse,
 };
 use drey_service::Outgoing;
-use drey_service::internal::EtcdLimits;
+use drey_service::internal::{EtcdLimits, RangePart, RangeParts};
 use drey_service::keyspace::Keyspace;
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::rpc::Code;
@@ -66,65 +65,46 @@ pub(crate) async fn compact(keyspace: Keyspace<'_>, request: RevisionRequest) ->
     Ok(HeaderResponse { header: header(keyspace, keyspace.compact(requests::version(request.revision)).await?) })
 }
 
-/// `RangeStream`: a range in parts, of which only the last has a header and the count.
+/// `RangeStream`: a range in parts. The part with the last keys has the header and the count, and no other one does.
 pub(crate) struct RangeStream {
     context: StreamContext,
-    request: Option<BoxedLocal<Served<RangeRequest>>>,
-    rest: Option<(ReadMode, Query)>,
-    position: Option<keyspace::Header>,
-    /// The number of keys that were counted, and of those that were sent.
-    count: u64,
-    sent: u64,
-    lists_keys: bool,
+    requests: BoxedLocal<Served<RangeRequest>>,
+    /// None until the request has arrived.
+    parts: Option<RangeParts>,
 }
 
-impl RangeStream {
-    fn begin(&mut self, request: RangeRequest) -> Served<()> {
-        let filters = request.min_mod_revision
-            | request.max_mod_revision
-            | request.min_create_revision
-            | request.max_create_revision;
-        let (mode, query) = (requests::mode(request.serializable), requests::query(request)?);
-        if filters != 0 || query.sort.is_some() || query.read.reverse {
-            return Err(Failure::new(Code::Unimplemented, "RangeStream cannot sort or filter: use Range"));
-        }
-        (self.lists_keys, self.rest) = (!query.count_only, Some((mode, query)));
-        Ok(())
+fn parts_of(request: RangeRequest) -> Served<RangeParts> {
+    let filters =
+        request.min_mod_revision | request.max_mod_revision | request.min_create_revision | request.max_create_revision;
+    let mode = requests::mode(request.serializable);
+    let query = requests::query(request)?;
+    if filters != 0 || query.sort.is_some() || query.read.reverse {
+        return Err(Failure::new(Code::Unimplemented, "RangeStream cannot sort or filter: use Range"));
     }
+    Ok(RangeParts::new(mode, query))
 }
 
 impl Responder for RangeStream {
     type Request = RangeRequest;
 
     fn new(context: StreamContext, requests: BoxedLocal<Served<RangeRequest>>) -> RangeStream {
-        RangeStream {
-            context,
-            request: Some(requests),
-            rest: None,
-            position: None,
-            count: 0,
-            sent: 0,
-            lists_keys: true,
-        }
+        RangeStream { context, requests, parts: None }
     }
 
     async fn next(&mut self) -> Served<Option<Outgoing>> {
-        if let Some(mut requests) = self.request.take() {
-            self.begin(requests.try_next().await?.unwrap_or_default())?;
+        let parts = match &mut self.parts {
+            Some(parts) => parts,
+            None => self.parts.insert(parts_of(self.requests.try_next().await?.unwrap_or_default())?),
+        };
+        let keyspace = self.context.keyspace();
+        let Some(RangePart { entries, totals }) = parts.next(keyspace).await? else { return Ok(None) };
+        let kvs = entries.into_iter().map(responses::key_value).collect();
+        let mut response = RangeResponse { kvs, ..RangeResponse::default() };
+        if let Some(totals) = totals {
+            response.header = header(keyspace, totals.header);
+            response.count = totals.count.cast_signed();
+            response.more = totals.more;
         }
-        let (keyspace, Some((mode, query))) = (self.context.keyspace(), self.rest.take()) else { return Ok(None) };
-        let (position, page) = keyspace.page(mode, query.clone()).await?;
-        let (position, keys) = (*self.position.get_or_insert(position), page.entries.len() as u64);
-        self.rest = query.after(&page, position.version).map(|mut next| {
-            next.count_only |= keys > 0 && keys == query.read.limit;
-            (mode, next)
-        });
-        (self.count, self.sent) = (self.count + page.count, self.sent + keys);
-        let mut part = RangeResponse { more: false, count: 0, ..responses::range(None, page) };
-        if self.rest.is_none() {
-            (part.header, part.count) = (header(keyspace, position), self.count.cast_signed());
-            part.more = self.lists_keys && self.sent < self.count;
-        }
-        self.context.part(RangeStreamResponse { range_response: Some(part) }).await
+        self.context.part(RangeStreamResponse { range_response: Some(response) }).await
     }
 }

@@ -97,6 +97,7 @@ pub mod internal {
     pub use crate::findings::{Examiner, FINDING_KINDS, findings_of_cluster};
     pub use crate::http_api::{Answer, HttpApi};
     pub use crate::keys::{counts, kv, largest, scan, search, watch};
+    pub use crate::keyspace::parts::{RangePart, RangeParts, RangeTotals};
     pub use crate::live::records;
     pub use crate::metrics::rpc_counts::RpcCount;
     pub use crate::status::probes;

@@ -331,6 +331,13 @@ impl Client {
         self.reserve(Purpose::Reply, own, common, left_ms).await
     }
 
+    /// Reserves memory for a part of a reply that is read ahead, if that is free now. A lack of it is no refusal,
+    /// because the call can read the part again.
+    pub(crate) fn reserve_if_free(&self, bytes: usize) -> Option<Reserved> {
+        let [own, common] = self.shares_of_assembled(bytes);
+        self.try_reserve(Purpose::Reply, own, common).ok()
+    }
+
     fn extend_reply(&self, own: u64, common: u64, reserved: &mut Option<Reserved>) -> Result<(), Error> {
         let more = self.try_reserve(Purpose::Reply, own, common).map_err(|scope| {
             self.close_stalled(scope);

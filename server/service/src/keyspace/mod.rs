@@ -3,6 +3,7 @@
 pub(crate) mod consul;
 mod leases;
 mod pages;
+pub(crate) mod parts;
 mod watch;
 
 use drey_core::internal::small_limits;
