@@ -10,6 +10,7 @@
 //! - [`mod@answer`] has the replies, and [`events`] those without an end;
 //! - [`dashboard`] is the page for browsers;
 //! - [`rpc`] and [`http_api`] carry the calls of other protocols, and [`hangup`] ends them with their connection;
+//! - [`spelling`] gives the headers of their responses the capitals that their clients expect;
 //! - [`openapi`] describes the calls, from the same table and types;
 //! - [`origin`] decides which web pages may call.
 
@@ -30,6 +31,7 @@ mod refusal;
 mod request;
 mod routes;
 mod rpc;
+mod spelling;
 mod values;
 
 use http_body_util::Full;
@@ -43,7 +45,7 @@ use drey_service::rpc::{Format, Route, Router};
 use drey_service::{AnyBackend, BoxedBody, Call, Caller, Client, Protocol, Socket, large_json};
 use futures_lite::future::{self, BoxedLocal};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -185,6 +187,7 @@ fn call_of(
 /// Answers any request.
 async fn answer(call: &Call, route: Claimed, head: Parts, mut body: Incoming) -> Response<ReplyBody> {
     let api = if let Claimed::Http(api) = route { Some(api) } else { None };
+    let is_rest = matches!(route, Claimed::Rest);
     let (origin, answered) = match origin::check(&head, call.client().cors_origins(), call.is_host_trusted()) {
         Err(refusal) => (None, Err(refusal)),
         Ok(origin) => (origin, admit_and_answer(call, route, &head, &mut body).await),
@@ -203,6 +206,9 @@ async fn answer(call: &Call, route: Claimed, head: Parts, mut body: Incoming) ->
     let mut response = response_of(call, &head, answered);
     if let Some(origin) = origin {
         origin.allow(&head, response.headers_mut());
+    }
+    if !is_rest && head.version < Version::HTTP_2 {
+        spelling::capitalize_headers(&mut response);
     }
     response
 }

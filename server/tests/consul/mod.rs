@@ -1,6 +1,7 @@
 //! Consul's API. `.ci/scenarios/consul_comparison.py` compares its replies with those of a real Consul.
 
 mod blocking;
+mod headers;
 mod moves;
 mod permissions;
 

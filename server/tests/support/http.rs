@@ -19,7 +19,10 @@ pub(crate) struct Client {
 #[derive(Debug)]
 pub(crate) struct Answer {
     pub status: u16,
+    /// The values by their names in lower case.
     pub headers: BTreeMap<String, String>,
+    /// The names as the server has spelled them.
+    pub header_names: Vec<String>,
     pub body: Vec<u8>,
 }
 
@@ -72,15 +75,17 @@ impl Client {
         let first = line();
         let status = first.split(' ').nth(1).and_then(|status| status.parse().ok());
         let status = status.unwrap_or_else(|| panic!("not a response: {first:?}"));
-        let headers: BTreeMap<String, String> = std::iter::from_fn(|| {
+        let spelled: Vec<(String, String)> = std::iter::from_fn(|| {
             let line = line();
             line.split_once(": ").map(|(name, value)| (name.to_owned(), value.to_owned()))
         })
         .collect();
+        let header_names = spelled.iter().map(|(name, _)| name.clone()).collect();
+        let headers = BTreeMap::from_iter(spelled.into_iter().map(|(name, value)| (name.to_lowercase(), value)));
         let length = headers.get("content-length").filter(|_| has_body && status != 304);
         let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         self.stream.read_exact(&mut body).unwrap();
-        Answer { status, headers, body }
+        Answer { status, headers, header_names, body }
     }
 
     /// Reads until the server closes the connection.
