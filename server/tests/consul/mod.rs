@@ -3,6 +3,7 @@
 mod blocking;
 mod headers;
 mod moves;
+mod newer_calls;
 mod permissions;
 
 use serde_json::Value;

@@ -82,3 +82,16 @@ fn each_way_to_pass_a_token_reaches_the_bucket_of_its_grants() {
     }
     assert_eq!(site.run("--token-file root get team own").done().json()["value"], "1");
 }
+
+/// Consul 1.7.3 lacks this header. Its later clients compare the value with `true`.
+#[test]
+fn a_listing_says_whether_grants_have_filtered_it() {
+    let (site, _, token) = with_tenant("--grant consul/in/*:read");
+    for (target, expected) in [("?recurse", Some("true")), ("out/?keys", Some("true")), ("in/?recurse", None)] {
+        let answer =
+            site.connect().request(&format!("GET /v1/kv/{target}"), &format!("x-consul-token: {token}\r\n"), "");
+        assert_eq!(answer.headers.get("x-consul-results-filtered-by-acls").map(String::as_str), expected, "{target}");
+        let is_spelled = answer.header_names.iter().any(|name| name == "X-Consul-Results-Filtered-By-Acls");
+        assert_eq!(is_spelled, expected.is_some(), "{target}");
+    }
+}
