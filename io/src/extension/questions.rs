@@ -11,6 +11,7 @@ use drey_core::internal::sorted::SortedMap;
 use drey_core::wire::Notice;
 
 use crate::auth::last_uses;
+use crate::node::known_indexes;
 use crate::node::shared::Shared;
 use crate::peers::link::PeerLink;
 use crate::threads::mailbox::ReplySender;
@@ -60,6 +61,9 @@ impl Questions {
                 let answer = match &question[..] {
                     [] => None,
                     last_uses::QUESTION => Some(shared.trust.last_uses.answer()),
+                    bytes if bytes.starts_with(known_indexes::QUESTION) => {
+                        Some(shared.known_indexes.answer(&bytes[known_indexes::QUESTION.len()..]).into())
+                    }
                     _ => shared.extension.get().map(|extension| extension.answer(question)),
                 };
                 let answer = answer.filter(|answer| answer.len() <= TASK_BYTES_MAX).unwrap_or_default();

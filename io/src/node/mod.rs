@@ -4,6 +4,7 @@
 mod founding;
 pub(crate) mod handle;
 pub(crate) mod key_counts;
+pub(crate) mod known_indexes;
 pub(crate) mod maintenance;
 pub(crate) mod program;
 pub(crate) mod program_state;

@@ -26,6 +26,7 @@ use crate::metrics::usage::Usage;
 use crate::metrics::{BucketSizes, ExecutorMetrics};
 use crate::net::admission::Admissions;
 use crate::node::key_counts::KeyCounts;
+use crate::node::known_indexes::KnownIndexes;
 use crate::peers::cluster_id::ClusterIdAgreement;
 use crate::peers::extra_addresses::PeerAddresses;
 use crate::peers::founders::AwaitedFounders;
@@ -103,6 +104,7 @@ pub(crate) struct Shared {
     pub archives: Archives,
     pub shipped: Shipped,
     pub key_counts: KeyCounts,
+    pub known_indexes: Arc<KnownIndexes>,
     pub extension: OnceLock<SharedExtension>,
     pub program_state: super::program_state::ProgramState,
     pub task_pool: Arc<TaskPool>,

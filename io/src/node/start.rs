@@ -135,6 +135,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         archives: Archives::default(),
         shipped: Shipped::new(identity.groups, shards),
         key_counts: KeyCounts::default(),
+        known_indexes: Arc::default(),
         is_new,
         identity,
     };

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use drey_core::operation::ReadMode;
 use drey_core::{Error, Version};
+use drey_io::internal::IndexUse;
 use drey_io::runtime;
 use drey_service::TIMEOUT_MAX_MS;
 use drey_service::keyspace::Watcher;
@@ -15,6 +16,19 @@ use crate::reads::{Selection, State};
 
 /// How often a waiting query checks that the node has leaders, and the caller its permission.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// The pause before a query reads again whose watch has lost its place. It keeps such a query from spinning.
+const REREAD_PAUSE: Duration = Duration::from_millis(20);
+
+/// How a wait has ended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Waited {
+    /// One of the keys has changed.
+    Changed,
+    /// The watch has lost its place, such as after a compaction. That tells nothing about the keys.
+    LostPlace,
+    /// The time is over, or the node has no leader.
+    Ended,
+}
 
 pub(crate) async fn read(selection: &Selection<'_>) -> Result<State, Error> {
     let request = selection.request;
@@ -29,31 +43,71 @@ pub(crate) async fn read(selection: &Selection<'_>) -> Result<State, Error> {
         request.keyspace.release_reply();
         state = selection.read(mode).await?;
     }
-    let State { version, count, newest, last_change, .. } = state;
-    if last_change.is_some_and(|last| last != known) || !(newest..=version).contains(&known) {
-        return Ok(state);
-    }
-    drop(state);
-    request.keyspace.release_reply();
-    // No key is newer than the client's index, so only deletions can have happened since.
-    let is_current = last_change.is_some()
-        || known == version
-        || match request.keyspace.last_change(mode, selection.ranges.clone(), known, version).await? {
-            Some(last) => last == known,
-            None => selection.count_at(known).await == Some(count),
+    while may_be_current(selection, &state, known) {
+        state.entries = Vec::new();
+        request.keyspace.release_reply();
+        let summary = state.summary;
+        let waited = if is_current(selection, mode, &state, known).await? {
+            state.last_change = Some(known);
+            selection.remember(&state, IndexUse::Given);
+            request.keyspace.release_reply();
+            wait(selection, state.version, until).await?
+        } else {
+            request.keyspace.release_reply();
+            Waited::Changed
         };
-    request.keyspace.release_reply();
-    let has_changed = !is_current || wait(selection, version, until).await?;
-    let mut state = selection.read(mode).await?;
-    if !has_changed && state.count == count && (state.newest..=state.version).contains(&known) {
-        // Some clients reload their configuration whenever the index rises.
-        state.last_change.get_or_insert(known);
+        state = selection.read(mode).await?;
+        if waited == Waited::Changed || state.summary != summary {
+            break;
+        }
+        if waited == Waited::Ended {
+            if may_be_current(selection, &state, known) {
+                // Some clients reload their configuration whenever the index rises.
+                state.last_change = Some(known);
+                selection.remember(&state, IndexUse::Watched);
+            }
+            break;
+        }
     }
     Ok(state)
 }
 
-/// Returns true after a change behind `version`, and false if the query must end for another reason.
-async fn wait(selection: &Selection<'_>, version: Version, until: Instant) -> Result<bool, Error> {
+/// Returns false if a state alone shows that the client's index does not stand for it.
+fn may_be_current(selection: &Selection<'_>, state: &State, known: Version) -> bool {
+    if selection.is_existing_key(state) {
+        return state.index() == known;
+    }
+    (state.last_change.unwrap_or(state.summary.newest)..=state.version).contains(&known)
+}
+
+/// Returns whether the client's index stands for a state that [`may_be_current`]. No key is newer than that index, so
+/// only deletions can have happened since.
+async fn is_current(selection: &Selection<'_>, mode: ReadMode, state: &State, known: Version) -> Result<bool, Error> {
+    if state.index() == known {
+        return Ok(true);
+    }
+    let keyspace = selection.request.keyspace;
+    let fingerprint = selection.fingerprint(state.summary, known);
+    // An index above the last change is foreign, unless a node gave it when its search of the history took too long.
+    if state.last_change.is_some() {
+        return Ok(keyspace.cluster_remembers(&[fingerprint]).await);
+    }
+    let last_change = keyspace.last_change(mode, selection.ranges.clone(), known, state.version).await?;
+    if last_change.is_some_and(|last| last != known) {
+        return Ok(false);
+    }
+    if keyspace.remembers(fingerprint) {
+        return Ok(true);
+    }
+    // The count fails for an index that is compacted, and for one whose write a restore has lost.
+    Ok(match selection.count_at(known).await {
+        Some(count) => count == state.summary.count,
+        None => keyspace.cluster_remembers(&[fingerprint]).await,
+    })
+}
+
+/// Waits for a change behind `version`.
+async fn wait(selection: &Selection<'_>, version: Version, until: Instant) -> Result<Waited, Error> {
     let keyspace = selection.request.keyspace.0;
     let mut changes = FuturesUnordered::new();
     for range in &selection.ranges {
@@ -64,9 +118,9 @@ async fn wait(selection: &Selection<'_>, version: Version, until: Instant) -> Re
             // A stale read still works then. Its client must not spin.
             Some(Err(error)) if matches!(error.plain(), Error::NoLeader | Error::NotReady(_)) => {
                 runtime::sleep(CHECK_INTERVAL).await;
-                Ok(false)
+                Ok(Waited::Ended)
             }
-            Some(outcome) => outcome.map(|()| true),
+            Some(outcome) => outcome,
             None => future::pending().await,
         }
     };
@@ -79,16 +133,20 @@ async fn wait(selection: &Selection<'_>, version: Version, until: Instant) -> Re
                 break;
             }
         }
-        Ok(false)
+        Ok(Waited::Ended)
     };
     future::or(changed, ended).await
 }
 
-async fn next_change(mut watcher: Watcher) -> Result<(), Error> {
+async fn next_change(mut watcher: Watcher) -> Result<Waited, Error> {
     loop {
         let batch = watcher.read(TIMEOUT_MAX_MS, future::pending()).await?;
-        if !batch.events.is_empty() || batch.compacted.is_some() {
-            return Ok(());
+        if !batch.events.is_empty() {
+            return Ok(Waited::Changed);
+        }
+        if batch.compacted.is_some() {
+            runtime::sleep(REREAD_PAUSE).await;
+            return Ok(Waited::LostPlace);
         }
     }
 }

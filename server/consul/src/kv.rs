@@ -4,6 +4,7 @@ use bytes::Bytes;
 use drey_core::internal::locks::Unmet;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{TransactionOp, TransactionResult};
+use drey_io::internal::IndexUse;
 use http::{HeaderValue, StatusCode};
 
 use crate::blocking;
@@ -45,6 +46,7 @@ pub(crate) async fn get(request: &Request<'_>) -> Served {
         0 => selection.read(request.mode).await?,
         _ => Box::pin(blocking::read(&selection)).await?,
     };
+    selection.remember(&state, IndexUse::Given);
     let index = state.index();
     let entries = state.entries;
     let bytes = request.json_bytes(&entries)?;

@@ -1,13 +1,15 @@
 //! Reads a key or a prefix, with its index.
 //!
 //! The index is the version of the last change, which may be a deletion. If the history does not tell that version, it
-//! is the bucket's. That is never too low, so it hides no change.
+//! is the bucket's. That is never too low, so it hides no change. The node remembers what each index has stood for,
+//! because a client may come back with it when the history no longer reaches back to it.
 
 use bytes::Bytes;
 use drey_core::name::KeyRange;
 use drey_core::operation::keyspace::Query;
 use drey_core::operation::{KeyValue, ReadMode};
 use drey_core::{Error, Version};
+use drey_io::internal::{Fingerprint, IndexUse};
 use drey_service::TIMEOUT_DEFAULT_MS;
 use memchr::memmem::Finder;
 
@@ -36,16 +38,23 @@ pub(crate) struct Selection<'a> {
 pub(crate) struct State {
     pub version: Version,
     pub entries: Vec<KeyValue>,
+    pub summary: Summary,
+    pub last_change: Option<Version>,
+}
+
+/// What tells the states of a selection apart. While the newest version stays, keys can only have been deleted. So two
+/// states with the same summary have the same keys and values.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Summary {
     /// The number of keys, and the highest of their versions.
     pub count: u64,
     pub newest: Version,
-    pub last_change: Option<Version>,
 }
 
 impl State {
     fn of(version: Version, entries: Vec<KeyValue>) -> State {
         let newest = entries.iter().map(|found| found.entry.version).max().unwrap_or_default();
-        State { version, count: entries.len() as u64, newest, entries, last_change: None }
+        State { version, summary: Summary { count: entries.len() as u64, newest }, entries, last_change: None }
     }
 
     pub(crate) fn index(&self) -> Version {
@@ -80,7 +89,7 @@ impl Selection<'_> {
             let (version, found) = keyspace.query_all(mode, self.queries(None).collect()).await?;
             State::of(version, found.into_iter().flat_map(|found| found.entries).collect())
         };
-        let last_change = keyspace.last_change(mode, self.ranges.clone(), state.newest, state.version).await?;
+        let last_change = keyspace.last_change(mode, self.ranges.clone(), state.summary.newest, state.version).await?;
         Ok(State { last_change, ..state })
     }
 
@@ -101,8 +110,8 @@ impl Selection<'_> {
                 };
                 next = query.after(&page, version);
                 for mut found in page.entries {
-                    state.count += 1;
-                    state.newest = state.newest.max(found.entry.version);
+                    state.summary.count += 1;
+                    state.summary.newest = state.summary.newest.max(found.entry.version);
                     let child = child_of(&found.entry.key, self.request.argument.len(), &separator);
                     if state.entries.last().is_none_or(|last| last.entry.key != child) {
                         // A slice would keep the page in memory.
@@ -115,6 +124,30 @@ impl Selection<'_> {
             }
         }
         Ok(state)
+    }
+
+    /// Returns whether a state is that of a single key which exists. Its index is always the key's own version.
+    pub(crate) fn is_existing_key(&self, state: &State) -> bool {
+        self.shape == Shape::Key && state.summary.count > 0
+    }
+
+    /// Returns the fingerprint of the fact that the keys had this summary at an index.
+    pub(crate) fn fingerprint(&self, summary: Summary, index: Version) -> Fingerprint {
+        let mut hash = self.request.keyspace.reply_hash("keys");
+        for range in &self.ranges {
+            hash.add_bytes(range.start.as_deref());
+            hash.add_bytes(range.end.as_deref());
+        }
+        hash.add_number(summary.count);
+        hash.add_number(summary.newest.0);
+        hash.with_indexes(&[index.0])
+    }
+
+    /// Remembers the index of a state that a client gets.
+    pub(crate) fn remember(&self, state: &State, usage: IndexUse) {
+        if !self.is_existing_key(state) {
+            self.request.keyspace.remember(self.fingerprint(state.summary, state.index()), usage);
+        }
     }
 
     /// Returns the number of keys at a version, unless that cannot be read.

@@ -1,12 +1,9 @@
 //! `/v1/session`.
 
-use std::time::{Duration, Instant};
-
 use drey_core::internal::locks::{Action, Behavior, LOCK_DELAY_MS_MAX, LockSession, Locking};
 use drey_core::limits::LEASE_MS_MAX;
 use drey_core::operation::{ReadMode, TransactionOp};
 use drey_core::system::Permission;
-use drey_io::runtime;
 use drey_service::Backend;
 use http::StatusCode;
 use serde::de::{Error, IgnoredAny};
@@ -16,7 +13,7 @@ use serde_json::{Value, json};
 use crate::go::{self, Object, SECOND_NS};
 use crate::request::{Request, check_default};
 use crate::response::{Failure, Served};
-use crate::session_id;
+use crate::{session_id, session_waits};
 
 /// The limits and the defaults of Consul.
 pub(crate) const TTL_MIN_NS: i64 = 10 * SECOND_NS;
@@ -26,8 +23,6 @@ const LOCK_DELAY_DEFAULT_NS: i64 = 15 * SECOND_NS;
 const TTL_FACTOR: u64 = 2;
 /// The check of the agent itself, which a session has by default. It never fails here.
 const AGENT_CHECK: &str = "serfHealth";
-/// Sessions are not in the feed of changes, so a blocking query reads their index at this interval.
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// What a session shows about itself. Stores and backups have this as JSON, so its fields must stay.
 #[derive(Default, Serialize, Deserialize)]
@@ -141,7 +136,7 @@ pub(crate) async fn create(request: &Request<'_>, body: &[u8]) -> Served {
 }
 
 /// Returns the name of a caller that sees only its own sessions, because it may not read the whole bucket.
-fn tenant(request: &Request) -> Option<String> {
+pub(crate) fn tenant(request: &Request) -> Option<String> {
     let bucket = request.keyspace.0.name;
     let rights = request.call().restrictions(bucket)?;
     request.call().may(Permission::Read, bucket).is_err().then(|| rights.user.clone())
@@ -156,7 +151,7 @@ fn id_of(request: &Request) -> Served<u64> {
 }
 
 /// Returns a session, and the index of all sessions.
-async fn find(request: &Request<'_>, mode: ReadMode, id: u64) -> Served<(Option<LockSession>, u64)> {
+pub(crate) async fn find(request: &Request<'_>, mode: ReadMode, id: u64) -> Served<(Option<LockSession>, u64)> {
     let (session, index) = request.keyspace.session(mode, id).await?;
     // Its name can tell of keys that the caller may not see.
     if session.as_ref().zip(tenant(request)).is_some_and(|(session, name)| Description::of(session).owner != name) {
@@ -196,38 +191,21 @@ pub(crate) async fn renew(request: &Request<'_>) -> Served {
 }
 
 pub(crate) async fn info(request: &Request<'_>) -> Served {
-    let id = id_of(request)?;
-    wait(request).await?;
-    let (session, index) = find(request, request.mode, id).await?;
+    let (session, index) = session_waits::one(request, id_of(request)?).await?;
     Ok(request.with_index(request.json(&session.map(Shown).as_slice()), Some(index)))
+}
+
+/// Returns whether a list has a session: it must be of the node in the path and of the tenant, if there are such.
+pub(crate) fn is_listed(session: &LockSession, request: &Request, tenant: Option<&str>) -> bool {
+    let Description { node, owner, .. } = Description::of(session);
+    (request.argument.is_empty() || request.argument.eq_ignore_ascii_case(node.as_bytes()))
+        && tenant.is_none_or(|name| name == owner)
 }
 
 /// Lists all sessions, or those of the node in the path.
 pub(crate) async fn list(request: &Request<'_>) -> Served {
-    wait(request).await?;
-    let tenant = tenant(request);
-    let is_wanted = |session: &LockSession| {
-        let Description { node, owner, .. } = Description::of(session);
-        (request.argument.is_empty() || request.argument.eq_ignore_ascii_case(node.as_bytes()))
-            && tenant.as_ref().is_none_or(|name| *name == owner)
-    };
-    let (sessions, index) = request.keyspace.sessions(request.mode, is_wanted).await?;
+    let (sessions, index) = session_waits::list(request).await?;
     let bytes = sessions.iter().map(|session| 4 * size_of::<LockSession>() + session.description.len()).sum();
     let response = request.large_json(bytes, Vec::from_iter(sessions.into_iter().map(Shown))).await;
     Ok(request.with_index(response, Some(index)))
-}
-
-/// Waits while the sessions have the client's index.
-async fn wait(request: &Request<'_>) -> Served<()> {
-    let until = Instant::now() + Duration::from_millis(request.wait_ms);
-    while request.index > 0
-        && request.keyspace.session(request.mode, session_id::FOREIGN).await?.1 == request.index
-        && let Some(left) = until.checked_duration_since(Instant::now())
-    {
-        runtime::sleep(left.min(POLL_INTERVAL)).await;
-        if !request.has_leader() {
-            break;
-        }
-    }
-    Ok(())
 }

@@ -168,6 +168,8 @@ fn run_node(
     let early_clients = EarlyClients::hold(&mut config);
     let node = start_node(config, args)?;
     let refused = |why: String| NodeFailure::other(why, (Exit::Refused, String::new()));
+    let _index_saver = drey_io::internal::IndexSaver::start(&node)
+        .map_err(|error| refused(format!("cannot start the thread that saves indexes: {error}")))?;
     redis::start(&node, args).map_err(refused)?;
     let _listeners = ports::open(&node, args).map_err(refused)?;
     let _shipping = drey_backup::Shipping::start(node.handle())

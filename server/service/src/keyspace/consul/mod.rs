@@ -1,6 +1,7 @@
 //! The calls behind Consul's API. Its bucket is a keyspace whose history is bounded by time.
 
 mod flags;
+mod indexes;
 mod sessions;
 
 use std::time::Duration;
@@ -19,6 +20,8 @@ use super::{Keyspace, wrong_outcome};
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::{Backend, Budgets, Call, buckets};
 pub use flags::{check_count, put_with_flags, scan_flags, write_with_former_flags};
+pub use indexes::ReplyHash;
+pub use sessions::SessionList;
 
 /// The bucket of callers that have none of their own.
 pub const DEFAULT_BUCKET: &str = "consul";

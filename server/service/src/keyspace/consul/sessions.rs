@@ -7,6 +7,16 @@ use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Outcome, Refus
 
 use super::{ConsulKeyspace, wrong_outcome};
 
+/// Some of the sessions of a bucket.
+pub struct SessionList {
+    /// The sessions, in the order of their ids.
+    pub sessions: Vec<LockSession>,
+    /// The index of all sessions when the read began.
+    pub index: u64,
+    /// Whether all pages had that index. Otherwise the list may have later changes.
+    pub is_of_one_state: bool,
+}
+
 impl ConsulKeyspace<'_> {
     /// Creates a session, which lasts for `ttl_ms` after each renewal.
     pub async fn create_session(self, session: LockSession, ttl_ms: u64) -> Result<(), Error> {
@@ -43,24 +53,26 @@ impl ConsulKeyspace<'_> {
         }
     }
 
-    /// Returns the wanted sessions, and the index of all sessions when the read began.
+    /// Returns the wanted sessions.
     pub async fn sessions(
         self,
         mode: ReadMode,
         is_wanted: impl Fn(&LockSession) -> bool,
-    ) -> Result<(Vec<LockSession>, u64), Error> {
+    ) -> Result<SessionList, Error> {
         let mut outcome = self.0.read(mode, KeyspaceRead::Sessions { from: 0 }).await?.1;
         let mut wanted = Vec::new();
         let mut first_index = None;
         let mut bytes = 0;
         loop {
             let Outcome::Sessions { sessions, next, index } = outcome else { return Err(wrong_outcome()) };
-            let index = *first_index.get_or_insert(index);
+            let first = *first_index.get_or_insert(index);
             for session in sessions.into_iter().filter(&is_wanted) {
                 bytes += size_of::<LockSession>() + session.description.len();
                 wanted.push(session);
             }
-            let Some(from) = next else { return Ok((wanted, index)) };
+            let Some(from) = next else {
+                return Ok(SessionList { sessions: wanted, index: first, is_of_one_state: index == first });
+            };
             self.0.cover(bytes)?;
             outcome = self.0.read_unreserved(mode, KeyspaceRead::Sessions { from }, self.0.call.left_ms()).await?.1;
         }
