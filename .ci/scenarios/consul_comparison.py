@@ -1,7 +1,7 @@
 """Sends the same random calls to a real Consul and to drey, and then moves the keys there and back.
 
 Status codes and bodies must be equal, except for the ids of sessions and the texts of 400 and 500. Indexes must have
-the same order. docs/consul.md lists the other differences, which no call here reaches.
+the same order, and headers the same spelling. docs/consul.md lists the other differences, which no call here reaches.
 
 usage: consul_comparison.py [SEED]
 """
@@ -19,6 +19,7 @@ from collections import Counter
 
 from etcd_endpoints import Endpoints
 from harness import Failed, check, note, run_scenario
+from header_comparison import header_faults
 from polling import poll
 
 CALLS = 3_000
@@ -31,6 +32,9 @@ VERBS = ["set", "set", "set", "cas", "lock", "unlock", "get", "get-tree", "check
          "check-not-exists", "delete", "delete-tree", "delete-cas"]
 # Clients match these parts of errors.
 MATCHED = ["invalid session", "Invalid Session TTL", "No path to datacenter", "Missing key name"]
+# drey does not compress replies, so they do not vary.
+OPTIONAL_HEADERS = ["Vary"]
+EQUAL_HEADERS = ["Allow", "Location", "X-Consul-Knownleader", "X-Consul-Lastcontact"]
 MISTAKES = [
     *(("PUT", f"kv/a?{query}", "x") for query in (
         "flags=x", "flags=-1", f"flags={2**64}", "cas=", "cas=1&acquire=x", "acquire=", "acquire=x", "release=x",
@@ -45,7 +49,7 @@ MISTAKES = [
     *((*line.split(), "") for line in (
         "GET kv/", "PUT kv/", "DELETE kv/", "DELETE kv/a?recurse&cas=1", "POST kv/a", "GET kv?keys", "PUT kv//a",
         "GET kv/a/../b", "GET txn", "GET session/create", "GET session/info/", "GET session/node/",
-        "PUT session/renew/x", "PUT session/destroy/x", "GET kv/a?cached&consistent")),
+        "PUT session/renew/x", "PUT session/destroy/x", "GET kv/a?cached&consistent", "OPTIONS kv/a")),
 ]
 
 
@@ -59,6 +63,7 @@ class Side:
         self.modified = {}
         self.indexes = {"keys": [], "sessions": []}
         self.last_reads = {}
+        self.last_headers = None
 
     def send(self, method, path, body=""):
         self.connection.request(method, f"/v1/{path}", body.encode())
@@ -122,6 +127,7 @@ class Side:
 
     def outcome(self, method, path, body):
         status, headers, text = self.send(method, path, body)
+        self.last_headers = headers
         if status in (301, 400, 413, 500):
             return status, headers["Location"], [part for part in MATCHED if part in text]
         if path == "session/create" and status == 200:
@@ -151,6 +157,8 @@ def compare(sides):
         expected, found = (side.outcome(*call) for side, call in zip(sides, calls, strict=True))
         if expected != found:
             raise Failed(f"call {number}: {calls[1]}\nConsul: {expected}\ndrey:   {found}")
+        if faults := header_faults(*(side.last_headers for side in sides), OPTIONAL_HEADERS, EQUAL_HEADERS):
+            raise Failed(f"call {number}: {calls[1]}\nheaders: {faults}")
         statuses[found[0]] += 1
     note(f"{CALLS} calls agree: {dict(sorted(statuses.items()))}")
     for subject in ("keys", "sessions"):

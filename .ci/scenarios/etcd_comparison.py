@@ -8,9 +8,10 @@ import shutil
 from cluster import Cluster
 from etcd_calls import Calls, methods, response_class
 from etcd_differences import Tally, plain
-from etcd_gateway import Gateway, spell
+from etcd_gateway import Gateway, faults_of_last_headers, spell
 from etcd_peer import start_etcd
 from etcd_requests import LEASES, TTL_MAX_S, Requests
+from etcd_stream_comparison import keep_alive, observe, snapshot, stream_large_range, stream_range
 from etcd_watch_comparison import watch, watch_as_json, watch_large_values
 from google.protobuf import json_format
 from harness import check, note, run_scenario
@@ -81,6 +82,11 @@ class Pair:
             lambda: watch(self): 7,
             lambda: watch_as_json(self): 2,
             lambda: watch_large_values(self): 0.2,
+            lambda: stream_range(self): 30,
+            lambda: stream_large_range(self): 0.3,
+            lambda: keep_alive(self): 3,
+            lambda: observe(self): 1,
+            lambda: snapshot(self): 0.3,
         }
 
     def step(self, name, make_fields):
@@ -123,8 +129,12 @@ class Pair:
         response = None if "code" in body else json_format.ParseDict(body, response_class(name)())
         self.count(name, outcome_of(response) if response else body["message"])
         self.tally.outcomes[f"of these as JSON, with status {expected['status']}"] += 1
+        self.compare_headers(name, request)
         self.compare(f"{name} as JSON", request, expected, actual)
         return response
+
+    def compare_headers(self, name, request):
+        self.tally.compare(f"headers of {name}", request, [], faults_of_last_headers(*self.gateways))
 
     def compare(self, name, request, expected, actual):
         is_equal = self.tally.compare(name, request, expected, actual)
@@ -135,6 +145,7 @@ class Pair:
         body = self.random.choice(ODD_BODIES)
         responses = [gateway.post("/v3/kv/range", body) for gateway in self.gateways]
         self.count("Range", f"odd JSON, status {responses[0]['status']}")
+        self.compare_headers("Range", body)
         for response in responses:
             # Go's parser varies its texts on purpose.
             if not response["body"].get("message", "etcdserver").startswith("etcdserver"):

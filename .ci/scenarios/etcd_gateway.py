@@ -6,6 +6,7 @@ import http.client
 import json
 
 from etcd_calls import TIMEOUT_S, methods
+from header_comparison import header_faults
 
 PATHS = {
     **{name: [f"kv/{name.lower()}"] for name in ("Range", "Put", "DeleteRange", "Txn")},
@@ -17,6 +18,9 @@ PATHS = {
     "Compact": ["kv/compaction"],
     "Watch": ["watch"],
 }
+# drey lets no web page call unless `--cors` names it, and its gateway is no proxy that would copy gRPC's metadata.
+OPTIONAL_HEADERS = ["Access-Control-Allow-Headers", "Access-Control-Allow-Methods", "Access-Control-Allow-Origin",
+                    "Grpc-Metadata-Content-Type"]
 
 
 def spell(random, name, fields):
@@ -62,11 +66,13 @@ class Gateway:
     def __init__(self, calls):
         self.address, self.headers = calls.address, dict(calls.metadata)
         self.connection = http.client.HTTPConnection(self.address, timeout=TIMEOUT_S)
+        self.last_headers = None
 
     def post(self, path, body, is_stream=False):
         """Returns the status, the type and the body of the response, or the first line of a stream."""
         self.connection.request("POST", path, body.encode(), self.headers)
         response = self.connection.getresponse()
+        self.last_headers = response.headers
         answer = parse(response.readline() if is_stream else response.read())
         if is_stream:
             self.connection.close()
@@ -76,7 +82,18 @@ class Gateway:
         return {"status": response.status, "type": response.getheader("content-type"), "body": answer}
 
     def lines(self, path, body):
-        """Yields the messages of a stream."""
+        """Yields the messages of a stream. Some clients parse each chunk by itself, so this does the same."""
         with contextlib.closing(http.client.HTTPConnection(self.address, timeout=TIMEOUT_S)) as connection:
             connection.request("POST", path, body.encode(), self.headers)
-            yield from map(parse, connection.getresponse())
+            response = connection.getresponse()
+            self.last_headers = response.headers
+            while size := int(response.fp.readline(), 16):
+                chunk = response.fp.read(size + len(b"\r\n"))
+                # etcd sends the end of a long line in a chunk of its own.
+                if chunk.strip():
+                    yield parse(chunk)
+
+
+def faults_of_last_headers(etcd, drey):
+    """Returns how the headers of drey's last response differ from those of etcd's."""
+    return header_faults(etcd.last_headers, drey.last_headers, OPTIONAL_HEADERS, ["Content-Type"])

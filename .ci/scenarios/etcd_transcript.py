@@ -41,6 +41,8 @@ class Transcript:
             self.faults.append("the response ignores the option `fragment`")
         if response.header.revision < response.events[-1].kv.mod_revision and not response.fragment:
             self.faults.append("the header is older than an event")
+        if response.created or response.canceled or response.compact_revision or response.cancel_reason:
+            self.faults.append("events share a response with the start or the end of their watch")
         for event in response.events:
             # Accident: events at the compacted revision lack prev_kv.
             if event.kv.mod_revision == self.compacted:

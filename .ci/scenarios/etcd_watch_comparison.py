@@ -96,6 +96,7 @@ def watch_as_json(pair):
     streams = [gateway.lines(*request) for gateway in pair.gateways]
     pair.count("Watch", "events as JSON")
     pair.tally.compare("Watch creation as JSON", request, *map(next, streams))
+    pair.compare_headers("Watch", request)
     pair.write(5)
     last = pair.call("Put", {"key": b"a"}).header.revision
     pair.tally.compare("Watch as JSON", request, *(events_until(stream, last) for stream in streams))
