@@ -16,6 +16,7 @@ use crate::files::identity::Identity;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FoundingQuorum {
     Majority,
+    #[cfg_attr(not(feature = "join"), expect(dead_code, reason = "only a node that replaces a member needs all"))]
     All,
 }
 
