@@ -76,7 +76,8 @@ fn waiters_for_a_lock_that_does_not_move_read_only_their_neighbors() {
         waiters.push(waiter);
         let deadline = Instant::now() + TIMEOUT;
         let queue = json!({"key": "bC8=", "range_end": "bDA=", "count_only": true});
-        while post("kv/range", queue.clone())["count"] != lease.to_string() {
+        let count = lease.to_string();
+        while post("kv/range", queue.clone())["count"] != count {
             assert!(Instant::now() < deadline, "waiter {lease} does not enter the queue");
         }
     }
