@@ -12,11 +12,12 @@ use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX, HISTORY_PER_BOUND};
 use crate::machine::{BucketBound, BucketBounds};
 use crate::mutation::{Mutation, is_on};
-use crate::name::Key;
+use crate::name::{BucketName, Key};
 use crate::operation::typed::{Command, SpaceNeeded, Write};
 use crate::operation::{BatchOp, LimitStatus};
 use crate::small_limits;
 use crate::sorted::SortedMap;
+use crate::system::access::is_place;
 use crate::types::NodeId;
 
 /// How often a node with low disk space reports it to the leaders that it follows.
@@ -242,6 +243,23 @@ pub(crate) fn check_bound(command: &Command, bounds: &BucketBounds) -> Result<()
     }
 }
 
+/// Refuses a place in the queue of a lock while its bucket is nearly full. Otherwise the waiters could fill
+/// the bucket, and the holder could not renew the lock, or an eviction would remove it.
+pub(crate) fn check_room_for_waiters(command: &Command, nearly_full: &[BucketName]) -> Result<(), Error> {
+    if !nearly_full.contains(&command.bucket) {
+        return Ok(());
+    }
+    let mut adds_place = matches!(&command.write, Write::Put { key, .. } if is_place(key));
+    if matches!(command.write, Write::Batch { .. } | Write::Txn { .. }) {
+        command.write.visit_ops(&mut |op| adds_place |= matches!(op, BatchOp::Put { key, .. } if is_place(key)));
+    }
+    if adds_place {
+        let bucket = command.bucket.as_str();
+        return Err(Error::QuotaExceeded(format!("bucket {bucket:?} is too full for the waiters of a lock")));
+    }
+    Ok(())
+}
+
 /// Returns about the largest write that a bucket with this bound accepts.
 pub(crate) fn write_bytes_max(max_bytes: u64) -> u64 {
     max_bytes.clamp(small_limits::BATCH_BYTES_MAX as u64, BATCH_BYTES_MAX as u64)
@@ -265,7 +283,6 @@ fn largest_entry(command: &Command) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::name::BucketName;
     use crate::operation::keyspace::KeyspaceWrite;
 
     const MIB: u64 = 1 << 20;

@@ -32,9 +32,15 @@ export class Lock {
       for (;;) {
         if (performance.now() >= refreshAt) {
           refreshAt = performance.now() + placeTtlMs / 3;
-          await this.client.txn({ success: [stay] });
+          // A nearly full bucket refuses places.
+          await this.client.txn({ success: [stay] }).catch(() => {});
         }
         const ahead = await this.#last({ start: queue, end: place });
+        // No waiter has a place without a short time to live.
+        if (ahead.entries.length > 0 && !(ahead.entries[0].ttl_ms <= 20_000)) {
+          await this.client.txn({ success: [{ delete: { key: ahead.entries[0].key } }] });
+          continue;
+        }
         if (ahead.entries.length === 0 && (await this.#write(0, leave))) {
           this.token = this.#version;
           // The renewals end with the release or with an error. Without them, `#heldUntil` passes.

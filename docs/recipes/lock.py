@@ -39,8 +39,12 @@ class Lock:
             while True:
                 if time.monotonic() >= refresh_at:
                     refresh_at = time.monotonic() + place_ttl_s / 3
-                    self.client.txn(drey.TxnRequest(success=[stay]))
+                    with suppress(grpc.RpcError):  # A nearly full bucket refuses places.
+                        self.client.txn(drey.TxnRequest(success=[stay]))
                 ahead = self._last(drey.KeyRange(start=queue, end=place))
+                if ahead.entries and not 0 < ahead.entries[0].ttl_ms <= 20_000:  # No waiter has this place.
+                    self.client.txn(drey.TxnRequest(success=[drey.Op(delete=drey.DeleteOp(key=ahead.entries[0].key))]))
+                    continue
                 if not ahead.entries and self._write(0, leave):
                     self.token = self.version
                     self.renewer.start()

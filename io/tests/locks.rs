@@ -56,13 +56,39 @@ fn waiters_get_the_lock_in_order_and_before_a_holder_that_asks_again() {
 fn a_dead_waiter_holds_up_the_others_only_until_its_place_expires() {
     let (_node, bucket) = start();
     let place = format!("{QUEUE}{:020}-{:016x}", 0, 0);
-    block_on(bucket.put_with_ttl(&place, "", HOUR)).unwrap();
+    block_on(bucket.put_with_ttl(&place, "", Duration::from_secs(20))).unwrap();
     assert!(block_on(bucket.lock("job").wait(Duration::ZERO).acquire()).unwrap().is_none());
     let expire = async {
         await_waiters(&bucket, 2).await;
         bucket.expire(&place, Some(Duration::from_millis(1))).await.unwrap();
     };
     assert!(block_on(zip(bucket.lock("job").acquire(), expire)).0.unwrap().is_some());
+}
+
+#[test]
+fn places_that_a_copy_has_made_permanent_are_removed() {
+    let (_node, bucket) = start();
+    let place = |ticket: u64| format!("{QUEUE}{ticket:020}-{:016x}", 0);
+    block_on(bucket.put(place(1), "")).unwrap();
+    block_on(bucket.put_with_ttl(place(2), "", HOUR)).unwrap();
+    let _held = take(bucket.lock("job").wait(Duration::ZERO));
+    assert_eq!(block_on(bucket.get_prefix(QUEUE, Read::Linearizable)), Ok(Vec::new()));
+}
+
+/// The holder could not renew its lock in a full bucket, and an eviction could remove it.
+#[test]
+fn waiters_do_not_fill_a_nearly_full_bucket() {
+    let (node, _) = start();
+    let options = BucketOptions { max_bytes: Some(4_096), ..BucketOptions::default() };
+    block_on(node.create_bucket_with("jobs", options)).unwrap();
+    let bucket = node.bucket("jobs");
+    block_on(bucket.put("data", [0; 4_050])).unwrap();
+    let mut places = block_on(bucket.watch(Watch::prefix(QUEUE))).unwrap();
+    let held = take(bucket.lock("job"));
+    assert!(block_on(bucket.lock("job").wait(Duration::from_millis(100)).acquire()).unwrap().is_none());
+    assert!(block_on(zip(bucket.lock("job").acquire(), held.release())).0.unwrap().is_some());
+    block_on(bucket.delete_all()).unwrap();
+    assert_eq!(block_on(places.next()).unwrap().kind, drey_io::ChangeKind::Clear);
 }
 
 #[test]
@@ -121,7 +147,7 @@ fn a_client_that_ignores_the_queue_is_excluded_and_excludes() {
 #[test]
 fn a_key_that_is_too_long_for_a_queue_is_still_a_lock() {
     let (_node, bucket) = start();
-    for length in [4_060, 4_096] {
+    for length in [4_051, 4_052, 4_053, 4_096] {
         let key = "k".repeat(length);
         let expiring = block_on(bucket.put_with_ttl(&key, "", Duration::from_millis(300))).unwrap();
         assert!(take(bucket.lock(&key)).version() > expiring);

@@ -130,11 +130,11 @@ mirror! {
 }
 mirror! {
     enum StorageDone {
-        Applied { group, index, replies.convert(), watched.convert(), purge, bounds, clock, members; long_work, evictions },
+        Applied { group, index, replies.convert(), watched.convert(), purge, bounds, clock, members; long_work, evictions, nearly_full },
         Read { results.convert(), views },
         Persisted { applied },
         Persisting,
-        Purged { group, more, bounds; evictions },
+        Purged { group, more, bounds; evictions, nearly_full },
         SnapshotOpened { group, ticket, meta },
         SnapshotChunk { ticket, data, last },
         SnapshotClosed,

@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::disk_space::{Verdict, check_bound};
+use crate::disk_space::{Verdict, check_bound, check_room_for_waiters};
 use crate::error::Error;
 use crate::limits::UNAPPLIED_BYTES_MAX;
 use crate::machine::rounds::receipts::NO_RECEIPTS;
 use crate::machine::{BucketBounds, steps_with_walls_ahead};
+use crate::name::BucketName;
 use crate::operation::typed::{Command, Write};
 use crate::replica::proposals::{Accepted, Waiter, can_be_split};
 use crate::replica::{Replica, Turn};
@@ -85,6 +86,7 @@ impl Replica {
             return Err(Error::Overloaded("the leader's memory is full of writes that are not applied yet".into()));
         }
         check_bound(command, &self.bounds)?;
+        check_room_for_waiters(command, &self.nearly_full)?;
         match turn.disk_spaces.judge(command, self.node, || self.raft.voters()) {
             Verdict::Accept => Ok(()),
             Verdict::WaitForOtherLeader => Err(Error::NoLeader),
@@ -96,7 +98,13 @@ impl Replica {
     }
 
     /// Takes the current bounds of the buckets, if they have changed, and the evictions that are due.
-    pub(crate) fn bounds_changed(&mut self, bounds: Option<Arc<BucketBounds>>, evictions: Vec<Command>) {
+    pub(crate) fn bounds_changed(
+        &mut self,
+        bounds: Option<Arc<BucketBounds>>,
+        evictions: Vec<Command>,
+        nearly_full: Vec<BucketName>,
+    ) {
+        self.nearly_full = nearly_full;
         if let Some(bounds) = bounds {
             self.bounds = bounds;
         }

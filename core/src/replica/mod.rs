@@ -54,6 +54,7 @@ mod turn;
 
 use crate::config::Timing;
 use crate::machine::BucketBounds;
+use crate::name::BucketName;
 use crate::operation::GroupStatus;
 use crate::operation::typed::Command;
 use crate::raft::RaftNode;
@@ -101,6 +102,8 @@ pub(crate) struct Replica {
     membership: Membership,
     /// The buckets with a maximum size.
     bounds: Arc<BucketBounds>,
+    /// The buckets that have no room for the waiters of locks.
+    nearly_full: Vec<BucketName>,
     /// The evictions that are due, each with the time of its next proposal.
     evictions: Vec<(Command, u64)>,
     pub(crate) refused: RefusedCounts,
@@ -207,6 +210,7 @@ impl Replica {
             lag: _,
             membership: _,
             bounds: _,
+            nearly_full: _,
             evictions: _,
             refused: _,
             clock: _,

@@ -78,6 +78,7 @@ impl Replica {
             lag: Default::default(),
             membership,
             bounds: Default::default(),
+            nearly_full: Vec::new(),
             evictions: Vec::new(),
             refused: Default::default(),
             proposals,

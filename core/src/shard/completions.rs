@@ -21,6 +21,7 @@ impl Shard {
                 purge,
                 bounds,
                 evictions,
+                nearly_full,
                 clock,
                 members,
                 long_work,
@@ -34,7 +35,7 @@ impl Shard {
                     if purge {
                         replica.purge.request();
                     }
-                    replica.bounds_changed(bounds, evictions);
+                    replica.bounds_changed(bounds, evictions, nearly_full);
                 });
             }
             StorageDone::Read { results, views } => {
@@ -57,10 +58,10 @@ impl Shard {
             }
             StorageDone::Persisted { applied } => self.retention.persisted(applied.into_iter().collect()),
             StorageDone::Persisting => self.retention.still_persisting(now.mono_ms),
-            StorageDone::Purged { group, more, bounds, evictions } => {
+            StorageDone::Purged { group, more, bounds, evictions, nearly_full } => {
                 self.with_replica(now, group, out, |replica, _| {
                     replica.purge.finished(more);
-                    replica.bounds_changed(bounds, evictions);
+                    replica.bounds_changed(bounds, evictions, nearly_full);
                 });
             }
             StorageDone::SnapshotOpened { group, ticket, meta } => {

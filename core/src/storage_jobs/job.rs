@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::{AppliedClock, Committed, DivergentData, Origin, SnapshotMeta};
 use crate::error::Error;
 use crate::machine::{BucketBounds, Digest};
+use crate::name::BucketName;
 use crate::operation::typed::Command;
 use crate::operation::typed::{ReadOp, Reply};
 use crate::store::StoreError;
@@ -135,6 +136,8 @@ pub enum StorageDone {
         bounds: Option<Arc<BucketBounds>>,
         /// The evictions that are due.
         evictions: Vec<Command>,
+        /// The buckets that have no room for the waiters of locks.
+        nearly_full: Vec<BucketName>,
         /// The group's clock.
         clock: AppliedClock,
         /// The members of the cluster, if these entries changed them.
@@ -166,6 +169,8 @@ pub enum StorageDone {
         bounds: Option<Arc<BucketBounds>>,
         /// The evictions that are due.
         evictions: Vec<Command>,
+        /// The buckets that have no room for the waiters of locks.
+        nearly_full: Vec<BucketName>,
     },
     /// The result of `SnapshotOpen`.
     SnapshotOpened {

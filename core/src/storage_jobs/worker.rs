@@ -302,6 +302,7 @@ impl<S: Store> StorageWorker<S> {
             (machine.applied(), machine.needs_purge() || machine.needs_count(), machine.clock());
         let long_work = std::mem::take(&mut machine.long_work);
         let bounds = changed_bounds(machine, &mut self.bounds);
+        let nearly_full = machine.nearly_full_buckets();
         let evictions = machine.due_evictions();
         let members = machine.members().cloned().filter(|members| before.members.as_ref() != Some(members));
         let is_watched = self.watches.has(group) || self.changes_budget.was_read_lately(group);
@@ -314,7 +315,19 @@ impl<S: Store> StorageWorker<S> {
         if members.is_some() {
             self.tell_format();
         }
-        Ok(StorageDone::Applied { group, index, replies, watched, purge, bounds, evictions, clock, members, long_work })
+        Ok(StorageDone::Applied {
+            group,
+            index,
+            replies,
+            watched,
+            purge,
+            bounds,
+            evictions,
+            nearly_full,
+            clock,
+            members,
+            long_work,
+        })
     }
 
     fn read(
@@ -388,9 +401,10 @@ impl<S: Store> StorageWorker<S> {
         let writes = machine.purge(&self.store, limit, staging)?;
         let more = machine.needs_purge() || machine.needs_count();
         let bounds = changed_bounds(machine, &mut self.bounds);
+        let nearly_full = machine.nearly_full_buckets();
         let evictions = machine.due_evictions();
         self.store.write(writes)?;
-        Ok(StorageDone::Purged { group, more, bounds, evictions })
+        Ok(StorageDone::Purged { group, more, bounds, evictions, nearly_full })
     }
 
     fn snapshot_open(&mut self, group: GroupId, ticket: Ticket) -> Result<StorageDone, StoreError> {

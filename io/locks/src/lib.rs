@@ -17,6 +17,6 @@ mod waiter;
 pub mod internal {
     pub use crate::holder::Lock;
     pub use crate::observer::Observer;
-    pub use crate::store::{Cause, Last, Put, Store};
+    pub use crate::store::{Cause, Entry, Last, Put, Store};
     pub use crate::waiter::Request;
 }

@@ -52,7 +52,7 @@ impl<S: Store> Observer<S> {
     async fn read_and_watch(&mut self) -> Result<Option<Bytes>, S::Error> {
         let last = self.store.last(only(&self.key)).await?;
         self.watch = Some(self.store.watch(only(&self.key), last.version).await?);
-        Ok(last.entry.map(|(_, value)| value))
+        Ok(last.entry.map(|entry| entry.value))
     }
 }
 

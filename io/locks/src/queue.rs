@@ -36,6 +36,13 @@ pub(crate) fn new_place(lock: &[u8], ticket: u64) -> Bytes {
     [lock, MARK, format!("{ticket:020}-{random:016x}").as_bytes()].concat().into()
 }
 
+/// Returns whether a waiter may still renew a place that has this time left. A copy of a bucket can have
+/// places without their time to live, which would block the lock for ever.
+pub(crate) fn may_be_renewed(ttl_ms: Option<u64>) -> bool {
+    // The clock of a node that reads can be a little behind that of the write.
+    ttl_ms.is_some_and(|ttl_ms| Duration::from_millis(ttl_ms) <= 2 * PLACE_TIME_TO_LIVE_MAX)
+}
+
 /// Returns the time to live of the places of a lock.
 pub(crate) fn place_time_to_live(of_lock: Duration) -> Duration {
     of_lock.clamp(PLACE_TIME_TO_LIVE_MIN, PLACE_TIME_TO_LIVE_MAX)

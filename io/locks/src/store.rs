@@ -20,11 +20,22 @@ pub struct Put {
     pub time_to_live: Duration,
 }
 
+/// A key that was read.
+#[derive(Debug)]
+pub struct Entry {
+    /// The key.
+    pub key: Bytes,
+    /// Its value.
+    pub value: Bytes,
+    /// The rest of its time to live, if it expires.
+    pub ttl_ms: Option<u64>,
+}
+
 /// The result of a read for the last key of a range.
 #[derive(Debug)]
 pub struct Last {
-    /// The key and its value, unless the range is empty.
-    pub entry: Option<(Bytes, Bytes)>,
+    /// The key, unless the range is empty.
+    pub entry: Option<Entry>,
     /// The version of the bucket that was read.
     pub version: u64,
 }

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use crate::holder::{Holder, Lock};
-use crate::store::{Cause, Put, RETRY_PAUSE, Store, only};
+use crate::store::{Cause, Last, Put, RETRY_PAUSE, Store, only};
 use crate::{clock, queue};
 
 /// The default time to live of a lock.
@@ -21,6 +21,9 @@ const TIME_TO_LIVE_DEFAULT: Duration = Duration::from_secs(30);
 
 /// The pause after an attempt on a lock that seemed to be free.
 const ATTEMPT_PAUSE: Duration = Duration::from_millis(25);
+
+/// The time for leaving the queue. The cluster may be unavailable, and the caller is waiting.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The options for taking a lock.
 #[derive(Clone, Debug)]
@@ -74,7 +77,7 @@ impl<S: Store> Request<S> {
 
     async fn acquire_for(self, caller_left: oneshot::Receiver<()>) -> Result<Option<Lock<S>>, S::Error> {
         let deadline = clock::now().saturating_add(self.wait.unwrap_or(Duration::MAX));
-        let queue = unless_forbidden::<S, _>(self.store.last(queue::places(&self.key)).await)?;
+        let queue = self.last_place(queue::places(&self.key)).await?;
         if queue.as_ref().is_none_or(|queue| queue.entry.is_none())
             && let Some(lock) = self.attempt(None).await?
         {
@@ -84,12 +87,28 @@ impl<S: Store> Request<S> {
             return Ok(None);
         }
         let place = queue.map(|queue| queue::new_place(&self.key, queue.version));
-        let mut waiter = Waiter { request: self, place, renewal: Duration::ZERO, deadline, caller_left };
+        let mut waiter =
+            Waiter { request: self, place, is_written: false, renewal: Duration::ZERO, deadline, caller_left };
         let result = waiter.wait_for_turn().await;
         if !matches!(result, Ok(Some(_))) {
-            waiter.leave(result.is_err()).await;
+            waiter.leave().await;
         }
         result
+    }
+
+    /// Reads the last place of a range that a waiter may still have. Returns `None` if the client may not
+    /// use the queue.
+    async fn last_place(&self, mut places: Range<Bytes>) -> Result<Option<Last>, S::Error> {
+        loop {
+            let last = unless_forbidden::<S, _>(self.store.last(places.clone()).await)?;
+            match last.as_ref().and_then(|last| last.entry.as_ref()) {
+                Some(entry) if !queue::may_be_renewed(entry.ttl_ms) => {
+                    unless_forbidden::<S, _>(self.store.delete(entry.key.clone(), None).await)?;
+                    places.end = entry.key.clone();
+                }
+                _ => return Ok(last),
+            }
+        }
     }
 
     /// Takes the lock if it is free, and then gives up the place.
@@ -123,6 +142,8 @@ struct Waiter<S> {
     request: Request<S>,
     /// The name of its place, unless it may not use the queue.
     place: Option<Bytes>,
+    /// Whether the place may exist in the bucket.
+    is_written: bool,
     /// When it renews its place next, on [`clock::now`].
     renewal: Duration,
     /// When its waiting time ends.
@@ -150,7 +171,7 @@ impl<S: Store> Waiter<S> {
     async fn wait_for_turn(&mut self) -> Result<Option<Lock<S>>, S::Error> {
         loop {
             if clock::now() >= self.renewal {
-                self.renew_place().await?;
+                self.renew_place().await;
             }
             let next = match self.find_obstacle().await? {
                 Some(obstacle) => self.wait_for(obstacle).await,
@@ -158,7 +179,7 @@ impl<S: Store> Waiter<S> {
             };
             match next {
                 Next::TakeLock => {
-                    if let Some(lock) = self.request.attempt(self.place.clone()).await? {
+                    if let Some(lock) = self.request.attempt(self.written_place()).await? {
                         return Ok(Some(lock));
                     }
                     // A write whose reply came too late has removed the place.
@@ -178,16 +199,20 @@ impl<S: Store> Waiter<S> {
         clock::now() >= self.deadline || self.caller_left.try_recv() == Err(oneshot::error::TryRecvError::Closed)
     }
 
-    async fn renew_place(&mut self) -> Result<(), S::Error> {
+    fn written_place(&self) -> Option<Bytes> {
+        if self.is_written { self.place.clone() } else { None }
+    }
+
+    /// A waiter whose write fails still lets the earlier ones go first. If the failure lasts, its next read
+    /// reports it.
+    async fn renew_place(&mut self) {
         let time_to_live = queue::place_time_to_live(self.request.time_to_live);
         // This leaves two thirds of the time to live for retries.
         self.renewal = clock::now() + time_to_live / 3;
         if let Some(key) = self.place.clone() {
             let written = self.request.store.put(Put { key, value: Bytes::new(), time_to_live }, None).await;
-            // A waiter whose place is refused still lets the earlier ones go first.
-            unless_forbidden::<S, _>(written)?;
+            self.is_written |= !written.is_err_and(|error| S::cause(&error) == Cause::Forbidden);
         }
-        Ok(())
     }
 
     /// Returns the range of the places before its own.
@@ -198,9 +223,9 @@ impl<S: Store> Waiter<S> {
     async fn find_obstacle(&mut self) -> Result<Option<Obstacle>, S::Error> {
         let mut queue_version = 0;
         if let Some(earlier) = self.earlier_places() {
-            match unless_forbidden::<S, _>(self.request.store.last(earlier).await)? {
+            match self.request.last_place(earlier).await? {
                 Some(last) => match last.entry {
-                    Some((key, _)) => return Ok(Some(Obstacle::Place { key, version: last.version })),
+                    Some(entry) => return Ok(Some(Obstacle::Place { key: entry.key, version: last.version })),
                     None => queue_version = last.version,
                 },
                 None => self.place = None,
@@ -248,12 +273,10 @@ impl<S: Store> Waiter<S> {
     }
 
     /// Deletes the place, so that the next waiter need not wait until it expires.
-    async fn leave(self, has_failed: bool) {
-        let Some(place) = self.place else { return };
-        let time_to_live = queue::place_time_to_live(self.request.time_to_live);
-        // After an error, the cluster is probably unavailable, and the caller should learn that now.
-        let timeout = if has_failed { RETRY_PAUSE } else { time_to_live };
-        drop(self.request.store.with_timeout(timeout).delete(place, None).await);
+    async fn leave(self) {
+        if let Some(place) = self.written_place() {
+            drop(self.request.store.with_timeout(LEAVE_TIMEOUT).delete(place, None).await);
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::{io, thread};
 use bytes::Bytes;
 use drey_core::operation::{ChangeKind, Condition};
 use drey_core::{Error, Version};
-use drey_locks::internal::{Cause, Last, Put, Store};
+use drey_locks::internal::{Cause, Entry, Last, Put, Store};
 use futures_channel::oneshot;
 use tokio::runtime::{Builder, Handle};
 
@@ -93,7 +93,11 @@ impl Store for LockStore {
 
     async fn last(&self, range: Range<Bytes>) -> Result<Last, Error> {
         let mut entries = self.bucket.scan(Scan::range(range).reverse(true).limit(1));
-        let entry = entries.next().await.transpose()?.map(|entry| (entry.key, entry.value));
+        let entry = entries.next().await.transpose()?.map(|entry| Entry {
+            key: entry.key,
+            value: entry.value,
+            ttl_ms: entry.ttl_ms,
+        });
         Ok(Last { entry, version: entries.version().await?.0 })
     }
 

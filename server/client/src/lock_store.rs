@@ -4,7 +4,7 @@ use crate::bucket::whole_ms;
 use crate::proto::{Condition, DeleteRequest, KeyRange, PutRequest};
 use crate::{Batch, Bucket, ChangeKind, Code, Error, Scan, Txn, Watch, WatchStream};
 use bytes::Bytes;
-use drey_locks::internal::{Cause, Last, Put, Store};
+use drey_locks::internal::{Cause, Entry, Last, Put, Store};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -41,7 +41,10 @@ impl Store for LockStore {
     async fn last(&self, range: Range<Bytes>) -> Result<Last, Error> {
         let scan = Scan::range(KeyRange::between(range.start, range.end)).reverse(true).limit(1);
         let (mut entries, version) = self.0.scan(scan).await?.collect_with_version().await?;
-        Ok(Last { entry: entries.pop().map(|entry| (entry.key, entry.value)), version })
+        Ok(Last {
+            entry: entries.pop().map(|entry| Entry { key: entry.key, value: entry.value, ttl_ms: entry.ttl_ms }),
+            version,
+        })
     }
 
     async fn put(&self, put: Put, version: Option<u64>) -> Result<Option<u64>, Error> {

@@ -22,6 +22,9 @@ use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::Version;
 
+/// This is room for the places of about 5,000 waiters that ask for locks at the same moment.
+const NEARLY_FULL_BYTES: u64 = 256 << 10;
+
 /// The buckets that have a bound.
 pub type BucketBounds = BTreeMap<BucketName, BucketBound>;
 
@@ -83,6 +86,28 @@ impl Machine {
         }
     }
 
+    /// Returns the size of a bucket's present keys and that of its past, as far as they are counted.
+    fn counted_sizes(&self, name: &BucketName, bucket: &Bucket) -> (u64, u64) {
+        let size = |version| self.sizes.at_least(version);
+        let history = self.histories.get(name);
+        let past = history.map_or(0, |it| it.bytes.saturating_add(it.former_data_versions().map(size).sum()));
+        (size(bucket.data_version()), past)
+    }
+
+    /// Returns the buckets that have used half of their bound, and have less than [`NEARLY_FULL_BYTES`] left.
+    pub(crate) fn nearly_full_buckets(&self) -> Vec<BucketName> {
+        if self.sizes.by_bucket.is_empty() {
+            return Vec::new();
+        }
+        let is_nearly_full = |name, bucket: &Bucket, max_bytes: u64| {
+            let (present, past) = self.counted_sizes(name, bucket);
+            max_bytes.saturating_sub(present.max(past / HISTORY_PER_BOUND)) < NEARLY_FULL_BYTES.min(max_bytes / 2)
+        };
+        let buckets = self.buckets.iter();
+        let found = buckets.filter(|(name, it)| it.max_bytes.is_some_and(|max| is_nearly_full(name, it, max)));
+        found.map(|(name, _)| name.clone()).collect()
+    }
+
     /// Returns the buckets with a bound.
     pub fn bucket_bounds(&self) -> BucketBounds {
         if self.sizes.by_bucket.is_empty() {
@@ -90,9 +115,8 @@ impl Machine {
         }
         let bound = |(name, bucket): (&BucketName, &Bucket)| {
             let (max_bytes, history) = (bucket.max_bytes?, self.histories.get(name));
-            let size = |version| self.sizes.by_bucket.get(&version).map_or(0, |size| size.bytes);
-            let past = history.map_or(0, |it| it.bytes.saturating_add(it.former_data_versions().map(size).sum()));
-            let present = size(bucket.data_version()).saturating_sub(self.eviction_slack(name, bucket));
+            let (present, past) = self.counted_sizes(name, bucket);
+            let present = present.saturating_sub(self.eviction_slack(name, bucket));
             let is_full = present.max(past / HISTORY_PER_BOUND) >= max_bytes;
             // A restore passes through all past states, and writes each current key once more. The
             // last parts of a collection may add nothing to its size.

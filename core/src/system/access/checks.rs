@@ -141,10 +141,10 @@ impl BucketRights {
             BatchOp::Get { key } => self.reads(key),
             BatchOp::Increment { key, .. } => self.writes(key, true),
             BatchOp::Delete { key } => self.writes(key, false) || self.leaves_place(key),
-            BatchOp::Put { key, .. }
-            | BatchOp::Append { key, .. }
-            | BatchOp::Replace { key, .. }
-            | BatchOp::Expire { key, .. } => self.writes(key, false),
+            BatchOp::Put { key, value, ttl_ms } => self.writes(key, false) || self.takes_place(key, value, *ttl_ms),
+            BatchOp::Append { key, .. } | BatchOp::Replace { key, .. } | BatchOp::Expire { key, .. } => {
+                self.writes(key, false)
+            }
             BatchOp::DeleteRange { range, return_keys } => self.removes(range, *return_keys),
         }
     }

@@ -20,6 +20,11 @@ fn lock_of(place: &[u8]) -> Option<&[u8]> {
     place[..place.len().checked_sub(PLACE_SUFFIX_BYTES)?].strip_suffix(MARK)
 }
 
+/// Returns whether a key is a place in the queue of a lock.
+pub(crate) fn is_place(key: &Key) -> bool {
+    lock_of(key.as_bytes()).is_some()
+}
+
 impl BucketRights {
     /// Returns whether a range lies within the queue of a lock that the user may take.
     pub(super) fn reads_queue(&self, range: &KeyRange) -> bool {

@@ -21,6 +21,7 @@ pub(super) use change::remembered;
 pub use change::{AccessChange, Record, RecordName};
 pub use grants::{Buckets, KeyGrant, Level};
 pub use key_set::KeySet;
+pub(crate) use lock_queues::is_place;
 pub use privileges::{BucketRights, Privileges};
 pub use users::{Channels, Role, Secret, SecretKind, User};
 
