@@ -24,8 +24,12 @@ const ENDING_SIGNALS: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
 
 /// Converts an exit status like a shell: 128 plus the signal for a killed command.
 pub(crate) fn exit_code(status: ExitStatus) -> ExitCode {
+    exit_number(status).into()
+}
+
+fn exit_number(status: ExitStatus) -> u8 {
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal)).unwrap_or(1);
-    ExitCode::from(u8::try_from(code).unwrap_or(u8::MAX))
+    u8::try_from(code).unwrap_or(u8::MAX)
 }
 
 /// The signals that ask this process to end, except those that it ignores.
@@ -75,11 +79,38 @@ impl Signals {
 pub(crate) struct Job {
     supervisor: Child,
     socket: UnixStream,
+    /// Whether any process of the command may be running.
+    is_running: bool,
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        // An idle supervisor ends at once, and must not stay a zombie.
+        if !self.is_running {
+            drop(self.supervisor.kill());
+            drop(self.supervisor.wait());
+        }
+    }
 }
 
 impl Job {
     /// Starts a command. `prepare` sets its variables and its input.
     pub(crate) fn start(words: &[OsString], prepare: impl FnOnce(&mut Command)) -> io::Result<Job> {
+        Job::spawn(words, false, prepare)
+    }
+
+    /// Starts only the supervisor of a command, so that the command loses no time once its lock is free.
+    pub(crate) fn awaiting_lock(words: &[OsString]) -> io::Result<Job> {
+        Job::spawn(words, true, |_| {})
+    }
+
+    /// Starts the command that has waited for its lock.
+    pub(crate) fn start_with_lock(&mut self, version: u64) {
+        self.is_running = true;
+        self.order(Order::Start(version));
+    }
+
+    fn spawn(words: &[OsString], awaits_lock: bool, prepare: impl FnOnce(&mut Command)) -> io::Result<Job> {
         let (socket, inherited) = std::os::unix::net::UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let socket = UnixStream::from_std(socket)?;
@@ -87,9 +118,10 @@ impl Job {
         // On Linux, this path works even if the program file was replaced since the start.
         let program = if cfg!(target_os = "linux") { "/proc/self/exe".into() } else { std::env::current_exe()? };
         let mut command = Command::new(program);
-        command.arg0("drey").args(["run-with-parent", &inherited.as_raw_fd().to_string(), "--"]).args(words);
+        command.arg0("drey").args(["run-with-parent", &inherited.as_raw_fd().to_string()]);
+        command.args(awaits_lock.then_some("--awaits-lock")).arg("--").args(words);
         prepare(&mut command);
-        Ok(Job { supervisor: command.spawn()?, socket })
+        Ok(Job { supervisor: command.spawn()?, socket, is_running: !awaits_lock })
     }
 
     /// Sends an order to the supervisor.
@@ -101,6 +133,7 @@ impl Job {
     /// Passes on the signals of this process until the job has ended. Can be cancelled. The status
     /// has a signal only if the supervisor was killed.
     pub(crate) async fn wait(&mut self, signals: &mut Signals) -> io::Result<ExitStatus> {
+        let mut answer = [0; 3];
         loop {
             tokio::select! {
                 signal = signals.next() => match signal {
@@ -109,9 +142,14 @@ impl Job {
                     // The terminal sends SIGINT and SIGQUIT to the command, too.
                     _ => {}
                 },
-                ready = self.socket.readable() => match ready.and_then(|()| self.socket.try_read(&mut [0])) {
+                ready = self.socket.readable() => match ready.and_then(|()| self.socket.try_read(&mut answer)) {
                     // The command has ended by itself, and has left processes behind.
                     Ok(1) => self.order(if signals.last().is_some() { Order::Terminate } else { Order::Leave }),
+                    // The exit code follows all other answers.
+                    Ok(length @ 2..) => {
+                        self.is_running = false;
+                        return Ok(ExitStatus::from_raw(i32::from(answer[length - 1]) << 8));
+                    }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
                     _ => return self.supervisor.wait(),
                 },

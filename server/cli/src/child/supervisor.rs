@@ -6,7 +6,8 @@
 //! `drey` is killed or frozen. A process group could not do that: processes can leave it, and a
 //! command in a group of its own cannot read from the terminal.
 //!
-//! It gets [`Order`]s through a socket, whose end means that `drey` has ended.
+//! It gets [`Order`]s through a socket, whose end means that `drey` has ended. It answers with a question mark if
+//! the command has left processes behind, and at last with an exclamation mark and the exit code.
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
@@ -25,7 +26,7 @@ use rustix::process::{Pid, Signal, WaitOptions, kill_process, setpgid, wait};
 use signal_hook::consts::{SIGCHLD, SIGHUP, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use super::{ENDING_SIGNALS, exit_code};
+use super::{ENDING_SIGNALS, exit_code, exit_number};
 use crate::output::printable;
 use crate::{Exit, Failure};
 
@@ -38,12 +39,17 @@ const GRACE: Duration = Duration::from_secs(5);
 /// How often to check whether processes have ended. Only children cause a signal.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+const ORDER_BYTES: usize = 1 + 8;
+
 /// Arguments of the hidden command `drey run-with-parent`.
 #[derive(Debug, Args)]
 pub struct RunWithParentArgs {
     /// The descriptor of the socket to the parent.
     #[arg(value_parser = clap::value_parser!(RawFd).range(3..))]
     parent: RawFd,
+    /// Whether the command starts only when the parent has its lock.
+    #[arg(long)]
+    awaits_lock: bool,
     #[arg(required = true, last = true)]
     command: Vec<OsString>,
 }
@@ -51,6 +57,8 @@ pub struct RunWithParentArgs {
 /// What `drey` tells the supervisor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
+    /// Start the command, with this version of its lock.
+    Start(u64),
     /// Send SIGTERM to all processes.
     Terminate,
     /// Send SIGHUP to the command, which may only reload its settings.
@@ -62,24 +70,28 @@ pub(crate) enum Order {
 }
 
 impl Order {
-    /// Returns `kind u8 | milliseconds u32`.
-    pub(super) fn encode(self) -> [u8; 5] {
-        let (kind, time) = match self {
-            Order::Terminate => (0, Duration::ZERO),
-            Order::HangUp => (1, Duration::ZERO),
-            Order::Leave => (2, Duration::ZERO),
-            Order::KillIn(time) => (3, time),
+    /// Returns `kind u8 | milliseconds or version u64`.
+    pub(super) fn encode(self) -> [u8; ORDER_BYTES] {
+        let (kind, number) = match self {
+            Order::Terminate => (0, 0),
+            Order::HangUp => (1, 0),
+            Order::Leave => (2, 0),
+            Order::Start(version) => (3, version),
+            Order::KillIn(time) => (4, u32::try_from(time.as_millis()).unwrap_or(u32::MAX).into()),
         };
-        let [a, b, c, d] = u32::try_from(time.as_millis()).unwrap_or(u32::MAX).to_le_bytes();
-        [kind, a, b, c, d]
+        let mut encoded = [kind; ORDER_BYTES];
+        encoded[1..].copy_from_slice(&number.to_le_bytes());
+        encoded
     }
 
-    fn decode([kind, milliseconds @ ..]: [u8; 5]) -> Order {
+    fn decode([kind, number @ ..]: [u8; ORDER_BYTES]) -> Order {
+        let number = u64::from_le_bytes(number);
         match kind {
             0 => Order::Terminate,
             1 => Order::HangUp,
             2 => Order::Leave,
-            _ => Order::KillIn(Duration::from_millis(u32::from_le_bytes(milliseconds).into())),
+            3 => Order::Start(number),
+            _ => Order::KillIn(Duration::from_millis(number)),
         }
     }
 }
@@ -92,7 +104,8 @@ enum Event {
 /// Runs the command, and returns its exit code.
 pub fn run_with_parent(args: &RunWithParentArgs) -> ExitCode {
     match Supervisor::start(args) {
-        Ok(supervisor) => exit_code(supervisor.run()),
+        Ok(Some(supervisor)) => supervisor.run(),
+        Ok(None) => ExitCode::SUCCESS,
         Err(error) => {
             let program = printable(args.command[0].as_encoded_bytes());
             Failure::new(
@@ -123,7 +136,8 @@ struct Supervisor {
 }
 
 impl Supervisor {
-    fn start(args: &RunWithParentArgs) -> io::Result<Supervisor> {
+    /// Returns `None` if the parent has ended without its lock.
+    fn start(args: &RunWithParentArgs) -> io::Result<Option<Supervisor>> {
         #[allow(unsafe_code)]
         // SAFETY: the parent has opened the descriptor for this process, where nothing else uses
         // it.
@@ -133,12 +147,18 @@ impl Supervisor {
         drey_process::adopt_orphans();
         let mut command = Command::new(&args.command[0]);
         drey_process::kill_with_parent(command.args(&args.command[1..]));
+        if args.awaits_lock {
+            let order =
+                events.iter().find_map(|event| if let Event::Order(order) = event { Some(order) } else { None });
+            let Some(Order::Start(version)) = order else { return Ok(None) };
+            command.env("DREY_LOCK_VERSION", version.to_string());
+        }
         let command = Pid::from_child(&command.spawn()?);
         // The command stays in the process group of `drey`, which may have the terminal. This
         // process leaves it, to survive if the whole group is killed or stopped.
         let _ = setpgid(None, None);
         let tree = Tree::of(rustix::process::getpid());
-        Ok(Supervisor {
+        Ok(Some(Supervisor {
             parent,
             events,
             tree,
@@ -147,10 +167,10 @@ impl Supervisor {
             is_stopped: false,
             is_terminated: false,
             deadline: None,
-        })
+        }))
     }
 
-    fn run(mut self) -> ExitStatus {
+    fn run(mut self) -> ExitCode {
         let status = loop {
             self.reap();
             if let Some(status) = self.status {
@@ -163,7 +183,9 @@ impl Supervisor {
         if self.has_processes() && (self.is_stopped || !self.may_leave()) {
             self.end_the_rest();
         }
-        status
+        // The parent can release its lock while this process is still exiting.
+        let _ = self.parent.write_all(&[b'!', exit_number(status)]);
+        exit_code(status)
     }
 
     /// Asks the parent whether the command has ended by itself, and may have started a daemon. Only
@@ -203,7 +225,7 @@ impl Supervisor {
             Some(Order::Terminate) => self.terminate(),
             Some(Order::HangUp) => self.signal_command(Signal::HUP),
             Some(Order::KillIn(time)) => self.deadline = Some(Instant::now() + time),
-            Some(Order::Leave) | None => {}
+            Some(Order::Leave | Order::Start(_)) | None => {}
         }
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             self.deadline = None;
@@ -264,7 +286,7 @@ fn listen(mut parent: UnixStream) -> io::Result<Receiver<Event>> {
     thread::Builder::new()
         .spawn(move || signals.forever().try_for_each(|signal| sender.send(Event::Signal(signal))))?;
     thread::Builder::new().spawn(move || {
-        let mut order = [0; 5];
+        let mut order = [0; ORDER_BYTES];
         while parent.read_exact(&mut order).is_ok() {
             orders.send(Event::Order(Order::decode(order)))?;
         }

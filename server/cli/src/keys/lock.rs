@@ -95,6 +95,10 @@ pub(crate) async fn lock(context: &mut Context, args: LockArgs) -> Result<ExitCo
     }
     let cannot_run = |error| Failure::local("cannot run the command", &error);
     let mut signals = Signals::listen().map_err(cannot_run)?;
+    // If the supervisor is killed, the processes of the command come to this one.
+    drey_process::adopt_orphans();
+    let orphans = Tree::of_later_children();
+    let mut job = Job::awaiting_lock(&args.command).map_err(cannot_run)?;
     let lock = acquire(request.clone(), &mut signals).await.map_err(|error| failed(&error))?;
     let Some(lock) = lock else {
         let holder = request.holder_now().await.map_err(|error| failed(&error))?;
@@ -102,7 +106,7 @@ pub(crate) async fn lock(context: &mut Context, args: LockArgs) -> Result<ExitCo
         let next = "drey lock --wait 10m, or without --wait";
         return Err(Failure::new(Exit::ConditionFailed, format!("lock `{name}` is not free"), why, next));
     };
-    let outcome = run(&lock, &args.command, signals, GRACE_MAX.min(args.ttl / 6)).await;
+    let outcome = run(&lock, &mut job, orphans, signals, GRACE_MAX.min(args.ttl / 6)).await;
     let outcome = outcome.map_err(cannot_run);
     // If the release fails, the lock expires.
     drop(tokio::time::timeout(context.client.timeout(), lock.release()).await);
@@ -158,13 +162,14 @@ enum Outcome {
 
 /// Runs the command until it ends or the lock is lost. `grace` before the lock expires, the command
 /// gets SIGTERM. It is killed when the lock has expired.
-async fn run(lock: &Lock, command: &[OsString], mut signals: Signals, grace: Duration) -> io::Result<Outcome> {
-    // If the supervisor is killed, the processes of the command come to this one.
-    drey_process::adopt_orphans();
-    let mut orphans = Tree::of_later_children();
-    let mut job = Job::start(command, |command| {
-        command.env("DREY_LOCK_VERSION", lock.version().to_string());
-    })?;
+async fn run(
+    lock: &Lock,
+    job: &mut Job,
+    mut orphans: Tree,
+    mut signals: Signals,
+    grace: Duration,
+) -> io::Result<Outcome> {
+    job.start_with_lock(lock.version());
     // The supervisor knows when the lock expires, because this process may be frozen then.
     let mut reports = tokio::time::interval(grace / 2);
     reports.set_missed_tick_behavior(MissedTickBehavior::Delay);
