@@ -1,6 +1,7 @@
 //! A bucket as the store of locks.
 
 use crate::bucket::whole_ms;
+use crate::logic::Kind;
 use crate::proto::{Condition, DeleteRequest, KeyRange, PutRequest};
 use crate::{Batch, Bucket, ChangeKind, Code, Error, Scan, Txn, Watch, WatchStream};
 use bytes::Bytes;
@@ -72,7 +73,9 @@ impl Store for LockStore {
     }
 
     async fn watch(&self, range: Range<Bytes>, after: u64) -> Result<WatchStream, Error> {
-        self.0.watch(Watch::range(KeyRange::between(range.start, range.end)).from(after + 1)).await
+        // The leader learns of a release first.
+        let watch = Watch::range(KeyRange::between(range.start, range.end)).from(after + 1);
+        self.0.begin_watch(Kind::Read, watch).await
     }
 
     async fn next_value(watch: &mut WatchStream) -> Result<Option<Bytes>, Error> {

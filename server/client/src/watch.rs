@@ -190,9 +190,14 @@ impl Bucket {
     /// [`Code::Compacted`] if no node has all changes from the requested version on, and the errors
     /// of [`Bucket::get`]. The stream reports later errors.
     pub async fn watch(&self, watch: Watch) -> Result<WatchStream, Error> {
+        self.begin_watch(Kind::Watch, watch).await
+    }
+
+    /// Begins a watch on the node that a call of this kind goes to. It can continue on any node.
+    pub(crate) async fn begin_watch(&self, kind: Kind, watch: Watch) -> Result<WatchStream, Error> {
         let request = WatchRequest { bucket: self.name().to_owned(), ..watch.request };
         let client = self.client().clone();
-        let call = client.begin(Kind::Watch, Some(&request.bucket));
+        let call = client.begin(kind, Some(&request.bucket));
         let (first, open) = open(client.clone(), call, request.clone()).await?;
         let position = WatchPosition::before(request.from_version);
         let mut stream =
