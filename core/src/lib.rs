@@ -65,6 +65,8 @@ mod knobs;
 pub mod limits;
 pub mod log;
 pub mod machine;
+#[cfg(feature = "model")]
+mod model;
 pub mod mutation;
 pub mod name;
 pub mod operation;
@@ -146,6 +148,12 @@ pub mod internal {
     /// Flags, sessions and locks, as Consul's API has them.
     pub mod locks {
         pub use crate::operation::keyspace::locks::*;
+    }
+
+    /// The reference model of the replicated state.
+    #[cfg(feature = "model")]
+    pub mod model {
+        pub use crate::model::{Judge, Tally, all_outcomes};
     }
 
     /// The fields of protobuf messages.

@@ -11,7 +11,7 @@ use super::{Cell, Collection, ELEMENTS, Pages, Result};
 use crate::error::Error;
 use crate::limits::BITMAP_BYTES_MAX;
 
-pub(super) const CHUNK_BYTES: usize = 960;
+pub(crate) const CHUNK_BYTES: usize = 960;
 
 /// New bytes for a part of a chunk. So the log gets what a command changes, and not the chunk around it.
 #[derive(Clone, Copy)]

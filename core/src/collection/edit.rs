@@ -83,7 +83,7 @@ impl<'a> Edit<'a> {
         }
     }
 
-    fn decode(edits: &Bytes, input: &mut Fields<'a>) -> Result<(usize, Edit<'a>), DecodeError> {
+    pub(super) fn decode(edits: &Bytes, input: &mut Fields<'a>) -> Result<(usize, Edit<'a>), DecodeError> {
         let tag = input.byte()?;
         let table = usize::from(tag % TABLES_MAX);
         let (target, key) = match tag / TABLES_MAX {

@@ -22,6 +22,8 @@ mod edit;
 pub(crate) mod field_expiry;
 mod fields;
 pub(crate) mod head;
+#[cfg(feature = "model")]
+pub(crate) mod inspection;
 #[doc(hidden)]
 pub mod internal;
 pub(crate) mod operation;

@@ -220,6 +220,11 @@ impl<'a> Operation<'a> {
         Key::new(self.program.slice_ref(self.key))
     }
 
+    pub(crate) fn arguments(&self) -> impl Iterator<Item = Bytes> {
+        let mut input = Fields { record: self.arguments, position: 0 };
+        iter::from_fn(move || Some(self.program.slice_ref(input.string().ok()?)))
+    }
+
     /// Runs the operation, and adds to the bytes that its program has popped. It refuses all cases that only its
     /// command handles. The changes of the collection must then be dropped.
     pub(crate) fn run<P: Pages>(&self, target: &mut Collection<P>, popped_bytes: &mut usize) -> Result<Returned> {
@@ -227,8 +232,7 @@ impl<'a> Operation<'a> {
         if target.kind() != self.verb.kind() || (target.head.has_deadlines() && target.live_len()? == 0) {
             return Err(Error::invalid("the key has no collection of this type").into());
         }
-        let mut input = Fields { record: self.arguments, position: 0 };
-        let returned = self.verb.run(target, iter::from_fn(|| Some(self.program.slice_ref(input.string().ok()?))))?;
+        let returned = self.verb.run(target, self.arguments())?;
         if let Returned::Element(Some(element)) = &returned {
             *popped_bytes += element.len();
         }

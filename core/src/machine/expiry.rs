@@ -18,6 +18,7 @@ use bytes::Bytes;
 
 use crate::limits::HISTORY_WRITE_BYTES_MAX;
 use crate::machine::applier::{Applier, NewValue};
+use crate::machine::choices::{self, Choice};
 use crate::machine::collections::DueHashes;
 use crate::machine::keys::ExpiryPrefix;
 use crate::machine::next_expiry::bad_index_entry;
@@ -67,6 +68,7 @@ impl Applier<'_> {
                 let store_key = target.data.key(&key);
                 let Some(record) = self.find_value(&store_key)? else { continue };
                 if record.expiry_ms == Some(expiry_ms) {
+                    choices::note(|| Choice::Expired(name.clone(), key.clone()));
                     self.change(&target, store_key, Some(expiry_ms), NewValue::Expire, version)?;
                     self.machine.meta.version = group_version;
                 } else if record.head(&store_key)?.and_then(|head| head.sweep_ms).is_some_and(|at_ms| at_ms <= clock_ms)

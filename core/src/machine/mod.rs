@@ -25,6 +25,7 @@
 //! - `read` and `scan` answer reads.
 //! - `feed` has the changes for watchers.
 //! - `audit` finds records that nothing refers to, for the simulator.
+//! - `choices` and `inspection` show the reference model what drey has decided, and what it stores.
 //!
 //! Invariants:
 //! - Nothing here reads a clock or depends on the replica that runs it.
@@ -37,6 +38,7 @@ mod applier;
 mod apply;
 mod audit;
 mod blind_writes;
+pub(crate) mod choices;
 mod collections;
 mod digest;
 pub mod entry;
@@ -47,6 +49,8 @@ mod fields;
 mod functions;
 mod history;
 mod imports;
+#[cfg(feature = "model")]
+pub(crate) mod inspection;
 pub mod keys;
 mod keyspace;
 mod next_expiry;

@@ -13,6 +13,8 @@ mod changes;
 mod encoding;
 pub(crate) mod format_upgrade;
 mod identities;
+#[cfg(feature = "model")]
+mod inspection;
 mod members;
 pub(crate) mod pending_members;
 pub(crate) mod preflight;

@@ -73,6 +73,12 @@ impl LoggedRound {
         self.tasks.push(LoggedTask { id, program });
     }
 
+    /// Returns the id and the program of each task.
+    #[cfg(feature = "model")]
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = (Option<WriteId>, &Bytes)> {
+        self.tasks.iter().map(|task| (task.id, &task.program))
+    }
+
     /// The applier checks the number of items, while it reads them.
     pub(crate) fn validate(&self) -> Result<(), Error> {
         let bytes: usize = self.tasks.iter().map(|task| task.program.len()).sum();

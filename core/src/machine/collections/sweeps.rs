@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::collection::Collection;
 use crate::collection::field_expiry::{Allowance, Clock};
 use crate::machine::applier::{Applier, Failure, TargetBucket};
+use crate::machine::choices::{self, Choice};
 use crate::name::Key;
 use crate::store::StoreError;
 use crate::types::Version;
@@ -55,6 +56,7 @@ impl Applier<'_> {
         hash.sweep(allowance, |pages| if counts_pages { pages.take_large_bytes() / PAGE_COST_DIVISOR } else { 0 })?;
         hash.head.plan_sweep(&hash.pages)?;
         (opened.head, opened.unused) = (hash.head, hash.unused);
+        choices::note(|| Choice::FieldsExpired(target.name.clone(), key.as_bytes().clone(), opened.head.len()));
         self.note_event(target, &opened, "hexpired".into())?;
         Ok(self.close(target, [opened])?)
     }

@@ -210,6 +210,12 @@ impl RecentChanges {
         changes.skip_while(move |change| change.version < from)
     }
 
+    /// Returns all changes, in order.
+    #[cfg(feature = "model")]
+    pub(in crate::machine) fn all(&self) -> impl Iterator<Item = &RecentChange> {
+        self.starting_at(Version(0))
+    }
+
     /// Returns the changes after `version`.
     pub(crate) fn since(&self, version: Version) -> impl Iterator<Item = &RecentChange> {
         let newest = self.entries.iter().rev();

@@ -10,6 +10,7 @@ use super::records::HistoryKeys;
 use super::{History, Mark};
 use crate::knobs::Knob;
 use crate::machine::applier::Applier;
+use crate::machine::choices::{self, Choice};
 use crate::name::BucketName;
 use crate::store::StoreError;
 
@@ -59,6 +60,7 @@ impl Applier<'_> {
             })?;
             garbage.into_iter().for_each(|key| self.put_record(key, None));
         }
+        choices::note(|| Choice::ChangesForgotten(name.clone(), count));
         let history = self.history_mut(name);
         (history.oldest, history.bytes) = (oldest, history.bytes.saturating_sub(bytes));
         if let Some(Mark { position, clock_ms }) = aged {

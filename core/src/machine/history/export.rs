@@ -23,7 +23,7 @@ use crate::wire::format::{FORMAT_WITH_FORKS, FORMAT_WITH_HISTORY, FORMAT_WITH_KE
 
 /// A step that rebuilds a history.
 #[derive(Clone, Debug)]
-pub(in crate::machine) enum Step {
+pub(crate) enum Step {
     Begin(Beginning),
     /// A key of the state before the first change.
     Key {
@@ -93,7 +93,7 @@ impl Step {
 
 /// See [`History`].
 #[derive(Clone, Debug)]
-pub(in crate::machine) struct Beginning {
+pub(crate) struct Beginning {
     pub origin: u64,
     pub keep_ms: u64,
     pub first: Version,

@@ -21,6 +21,8 @@ mod audit;
 mod changes;
 mod compaction;
 mod export;
+#[cfg(feature = "model")]
+mod inspection;
 mod reads;
 mod recorder;
 mod records;
@@ -32,12 +34,11 @@ mod state;
 use bytes::Bytes;
 
 pub(super) use changes::visit_changes;
-pub(super) use export::{Beginning, Step};
-pub(crate) use export::{Export, steps_with_walls_ahead};
+pub(crate) use export::{Beginning, Export, Step, steps_with_walls_ahead};
 pub(super) use reads::Past;
 pub(super) use recorder::{Recorder, Savepoint};
-pub(super) use records::{Kind, Listed};
-pub(crate) use records::{check_changes_record, check_replaced_record};
+pub(super) use records::Listed;
+pub(crate) use records::{Kind, check_changes_record, check_replaced_record};
 pub(crate) use scan::PastScan;
 pub(super) use schedule::Schedule;
 pub(super) use state::{Order, State, visit_records};

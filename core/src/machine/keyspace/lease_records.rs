@@ -27,9 +27,9 @@ use crate::operation::keyspace::locks::LockSession;
 use crate::store::{Read, StoreError};
 
 const BY_EXPIRY: u8 = b'e';
-const BY_ID: u8 = b'i';
-const KEYS: u8 = b'k';
-const LOCK_DELAYS: u8 = b'd';
+pub(super) const BY_ID: u8 = b'i';
+pub(super) const KEYS: u8 = b'k';
+pub(super) const LOCK_DELAYS: u8 = b'd';
 const SESSIONS: u8 = b's';
 
 const BAD_KEY: DecodeError = DecodeError("a bad key of a lease's record");

@@ -15,6 +15,7 @@ use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{LEASE_GRACE_MS, LEASES_MAX, REMOVED_BYTES_MAX, REMOVED_KEYS_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue};
+use crate::machine::choices::{self, Choice};
 use crate::machine::history::{History, Past};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
@@ -39,6 +40,7 @@ impl Past<'_> {
             id = xxh3_64_with_seed(&granted.to_le_bytes(), seed) >> 1;
             seed = seed.wrapping_add(1);
         }
+        choices::note(|| Choice::LeaseId(id));
         Ok(id)
     }
 }
@@ -126,6 +128,7 @@ impl Applier<'_> {
         };
         for (place, key) in members.into_iter().enumerate() {
             if place == keys_max || self.recorder.bytes > bytes_max {
+                choices::note(|| Choice::LeaseKeeps(key));
                 return self.set_lease(name, Lease { id, ..Lease::default() }).map(|()| false);
             }
             if record.ttl_ms == 0 && self.past(name)?.lock_delay(&key)?.is_some_and(|delay| delay.lease == id) {
@@ -146,6 +149,7 @@ impl Applier<'_> {
             }
             delay.map_or(Ok(()), |delay| self.delay_lock(name, &key, delay))?;
         }
+        choices::note(|| Choice::LeaseEnded);
         if session.is_some() {
             self.put_record(keys.session(id), None);
         }
@@ -215,7 +219,10 @@ impl Applier<'_> {
     fn end_or_prolong(&mut self, name: &BucketName, id: u64) -> Result<bool, Failure> {
         match self.past(name)?.lease(id)? {
             lease if lease.left_ms > 0 => self.set_lease(name, lease).map(|()| true),
-            _ => self.end_lease(name, id, NewValue::Expire),
+            _ => {
+                choices::note(|| Choice::LeaseDue(name.clone(), id));
+                self.end_lease(name, id, NewValue::Expire)
+            }
         }
     }
 }

@@ -12,6 +12,8 @@ mod audit;
 mod counts;
 mod former_names;
 mod import;
+#[cfg(feature = "model")]
+mod inspection;
 mod lease_records;
 mod leases;
 mod lock_sessions;

@@ -13,6 +13,7 @@ use crate::knobs::Knob;
 use crate::limits::TTL_MS_MAX;
 use crate::limits::{BATCH_BYTES_MAX, HISTORY_WRITE_BYTES_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue, Outcome, TargetBucket};
+use crate::machine::choices::{self, Choice};
 use crate::machine::next_expiry::bad_index_entry;
 use crate::machine::record::Bucket;
 use crate::machine::state::Machine;
@@ -137,6 +138,7 @@ impl Applier<'_> {
             match record {
                 Some(_) if self.is_locked(target, &key)? => {}
                 Some(record) if record.expiry_ms == Some(expiry_ms) => {
+                    choices::note(|| Choice::Evicted(key.clone()));
                     self.change(target, store_key, Some(expiry_ms), NewValue::Delete, version)?;
                     self.machine.meta.version = group_version;
                     freed_bytes += key.len() as u64 + record.size();

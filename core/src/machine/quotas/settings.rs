@@ -39,7 +39,7 @@ pub struct Policy {
     /// The number of keys that were evicted.
     pub evicted_keys: u64,
     /// Counts the evictions and the changes of settings. An eviction is valid only for one such number.
-    pub(super) step: u64,
+    pub(in crate::machine) step: u64,
     /// The entry of the expiry index at which the next eviction continues a long search.
     pub(super) resume_ms: u64,
     pub(super) resume_key: Bytes,

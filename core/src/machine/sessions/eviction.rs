@@ -10,6 +10,7 @@ use bytes::Bytes;
 use super::{AppliedEntry, Session, Sessions};
 use crate::error::Error;
 use crate::limits::{SESSION_IDLE_MS_MIN, SESSION_REPLY_BYTES_PER_GROUP_MAX, SESSIONS_PER_GROUP_MAX};
+use crate::machine::choices::{self, Choice};
 use crate::machine::pending::PendingWrites;
 use crate::machine::reply;
 use crate::machine::sessions::shares::Losers;
@@ -90,6 +91,7 @@ impl Sessions {
 
     pub(super) fn remove(&mut self, id: u64, entry: AppliedEntry, writes: &mut PendingWrites) {
         let Some(session) = self.by_id.remove(&id) else { return };
+        choices::note(|| Choice::SessionEvicted(id));
         self.by_use.remove(&(session.last_used, id));
         self.counts.remove(session.tenant, 1);
         self.reply_bytes.remove(session.tenant, session.reply_bytes);

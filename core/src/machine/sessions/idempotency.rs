@@ -17,6 +17,7 @@ use bytes::{BufMut, Bytes};
 use crate::codec::Codec;
 use crate::codec::{Cursor, DecodeError};
 use crate::limits::{IDEMPOTENCY_KEY_MS_MAX, IDEMPOTENCY_KEYS_MAX, IDEMPOTENCY_REPLY_BYTES_MAX};
+use crate::machine::choices::{self, Choice};
 use crate::machine::pending::PendingWrites;
 use crate::machine::sessions::AppliedEntry;
 use crate::machine::sessions::shares::{Losers, Shares, Tenant};
@@ -140,6 +141,7 @@ impl IdempotencyKeys {
                 Some((shares, limit)) => self.oldest_of(shares.losers(limit), id).unwrap_or(oldest),
             };
             expired_left = expired_left.saturating_sub(1);
+            choices::note(|| Choice::KeyForgotten(removed));
             self.remove(removed);
             writes.insert(generation.session(removed), None);
         }

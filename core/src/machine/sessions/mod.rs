@@ -16,6 +16,8 @@
 
 mod eviction;
 pub(super) mod idempotency;
+#[cfg(feature = "model")]
+mod inspection;
 pub(super) mod records;
 mod shares;
 

@@ -30,7 +30,7 @@ pub enum Record {
 }
 
 /// The key of a [`Record`].
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[allow(missing_docs)]
 pub enum RecordName {
     User(String),
@@ -127,6 +127,12 @@ impl AccessChange {
     /// Returns whether further records need another write.
     pub fn is_full(&self) -> bool {
         self.encoded_len() >= FULL_BYTES
+    }
+
+    /// Returns the name of each record, the hash that it must have, and its new content.
+    #[cfg(feature = "model")]
+    pub(crate) fn edits(&self) -> impl Iterator<Item = (&RecordName, Option<u64>, Option<&Record>)> {
+        self.edits.iter().map(|edit| (&edit.name, edit.former, edit.record.as_ref()))
     }
 
     pub(crate) fn validate(&self) -> Result<(), Error> {

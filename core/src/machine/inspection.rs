@@ -1,0 +1,252 @@
+//! Shows the [reference model](crate::model) what drey has: the commands of an entry, the contents of a
+//! store, and the changes for watchers. All of it comes in the model's plain types.
+
+use bytes::Bytes;
+use imbl::{OrdMap, Vector};
+
+use super::applier::Failure;
+use super::entry::{EntryCommands, Stamp, format_of};
+use super::feed::{RecentChange, RecentChanges, RecentKind};
+pub(crate) use super::history::{Beginning, Kind as StoredKind, Step as ReplayStep};
+use super::history::{History, Order, Past, State as Keys};
+use super::protection::Protection;
+use super::record::{Lineage, StoredRecord, ValueRecord};
+use super::rounds::receipts::Receipts;
+use super::{Bucket, Machine, StoredPages};
+use crate::collection::{Collection, Kind};
+use crate::model::state::{self as plain, ChangeKind, Content, Event, Note};
+use crate::name::{BucketName, KeyRange};
+use crate::operation::typed::Command;
+use crate::storage_jobs::Committed;
+use crate::store::Read;
+use crate::types::{Term, Version};
+
+/// An entry of the log, with the whole command if it has the last piece of one.
+pub(crate) struct DecodedEntry {
+    pub term: Term,
+    pub format: u16,
+    pub epoch: u64,
+    pub stamp: Stamp,
+    pub ends_outage: bool,
+    pub is_fenced: bool,
+    pub bytes: usize,
+    /// None stands for a command that cannot be read.
+    pub commands: Vec<Option<(Command, Receipts)>>,
+}
+
+/// A bucket with the id of its history.
+type HistoryName = (BucketName, Version);
+
+/// Decodes the entries of one group, in their order.
+#[derive(Default)]
+pub(crate) struct EntryDecoder {
+    term: Term,
+    pieces: Vec<u8>,
+}
+
+impl EntryDecoder {
+    /// Returns None for an entry that must change nothing: it is empty, or cannot be read.
+    pub(crate) fn decode(&mut self, entry: &Committed) -> Option<DecodedEntry> {
+        if std::mem::replace(&mut self.term, entry.term) != entry.term {
+            self.pieces.clear();
+        }
+        let mut input = EntryCommands::new(entry.commands.clone()).ok().filter(|_| !entry.commands.is_empty())?;
+        if let Some(piece) = input.piece.take() {
+            let mut joined = std::mem::take(&mut self.pieces);
+            if piece.offset as usize != joined.len() || piece.bytes.is_empty() {
+                return None;
+            }
+            joined.extend_from_slice(&piece.bytes);
+            if piece.is_last { input.complete(joined.into()) } else { self.pieces = joined }
+        }
+        let mut commands = Vec::new();
+        while let Some(command) = input.next_command() {
+            commands.push(command.ok().map(|command| (command, input.receipts.clone())));
+        }
+        let EntryCommands { epoch, stamp, ends_outage, is_fenced, .. } = input;
+        let (format, bytes) = (format_of(&entry.commands), entry.commands.len());
+        Some(DecodedEntry { term: entry.term, format, epoch, stamp, ends_outage, is_fenced, bytes, commands })
+    }
+}
+
+/// Returns the number that a new history has for life.
+pub(crate) fn origin_of(name: &BucketName, id: Version, clock_ms: u64) -> u64 {
+    History::new(name, id, 0, clock_ms).origin
+}
+
+impl From<StoredKind> for ChangeKind {
+    fn from(kind: StoredKind) -> ChangeKind {
+        match kind {
+            StoredKind::Put => ChangeKind::Put,
+            StoredKind::Delete => ChangeKind::Delete,
+            StoredKind::Expire => ChangeKind::Expire,
+            StoredKind::Clear => ChangeKind::Clear,
+        }
+    }
+}
+
+impl StoredRecord {
+    pub(super) fn contents(self, pages: StoredPages) -> Result<plain::Value, Failure> {
+        let Lineage { created, puts, lease, attributes } = self.header.lineage;
+        let record = ValueRecord::from(self);
+        let content = match record.head(&[])? {
+            Some(head) => Content::Collection(Collection::open(head, pages).contents()?),
+            None => Content::Plain(record.value),
+        };
+        let value = plain::Value::new(content, record.version, record.expiry_ms);
+        Ok(plain::Value { created, puts, lease, attributes, ..value })
+    }
+}
+
+/// Reads all keys of a state, page by page.
+fn read_all(keys: Keys, pages: StoredPages) -> Result<OrdMap<Bytes, plain::Value>, Failure> {
+    let mut all = OrdMap::new();
+    let mut rest = Some(KeyRange::default());
+    while let Some(range) = rest {
+        let span = keys.span(&range, Order::default(), usize::MAX)?;
+        for (key, record) in span.records {
+            all.insert(key, record.contents(pages)?);
+        }
+        rest = span.rest;
+    }
+    Ok(all)
+}
+
+impl Machine {
+    /// Reads the whole state.
+    pub(crate) fn contents(&self, reader: &dyn Read) -> Result<plain::State, Failure> {
+        let mut buckets = OrdMap::new();
+        for (name, bucket) in self.buckets.iter() {
+            buckets.insert(name.clone(), self.bucket_contents(reader, name, bucket)?);
+        }
+        Ok(plain::State {
+            version: self.version(),
+            clock_ms: self.clock_ms(),
+            buckets,
+            sessions: self.sessions.contents(),
+            cluster: self.members.as_ref().map(|members| members.contents()),
+        })
+    }
+
+    fn bucket_contents(&self, reader: &dyn Read, name: &BucketName, bucket: &Bucket) -> Result<plain::Bucket, Failure> {
+        let Bucket { created_version, created_ms, default_ttl_ms, max_bytes, emptied_version } = *bucket;
+        let pages = self.pages_of(reader, bucket);
+        let keys = Keys::current(reader, self.generation().data(bucket.data_version()), 0);
+        Ok(plain::Bucket {
+            created_version,
+            created_ms,
+            emptied_version,
+            default_ttl_ms,
+            max_bytes,
+            keys: read_all(keys, pages)?,
+            history: self.past_of(reader, name).map(|past| past.contents(pages)).transpose()?,
+            functions: self.catalog().functions(reader, name)?.map(|entry| (entry.version, entry.value)),
+            protection: self.protected.get(name).map(|protection| match protection {
+                Protection::AllKeys => plain::Protection::AllKeys,
+                Protection::NearlyAllKeys => plain::Protection::NearlyAllKeys,
+            }),
+            policy: self.policy(name).map(|policy| plain::Policy {
+                evicts: policy.evicts,
+                had_default_ttl: policy.had_default_ttl,
+                evicted_keys: policy.evicted_keys,
+                step: policy.step,
+                is_resumed: Note::default(),
+            }),
+            import: self.imports.get(name).cloned(),
+            had_collections: Note::default(),
+        })
+    }
+
+    fn pages_of<'a>(&self, reader: &'a dyn Read, bucket: &Bucket) -> StoredPages<'a> {
+        StoredPages { reader, heap: self.generation().heap(bucket.data_version()) }
+    }
+
+    fn past_of<'a>(&'a self, reader: &'a dyn Read, name: &BucketName) -> Option<Past<'a>> {
+        Some(Past {
+            reader,
+            history: self.histories.get(name)?,
+            generation: self.generation(),
+            data_version: self.buckets.get(name)?.data_version(),
+            clock_ms: self.clock_ms(),
+            walls_ahead_ms: 0,
+            has_chains: true,
+        })
+    }
+
+    /// Reads the keys that a bucket with history had at a version.
+    pub(crate) fn keys_at(
+        &self,
+        reader: &dyn Read,
+        name: &BucketName,
+        version: Version,
+    ) -> Result<OrdMap<Bytes, plain::Value>, Failure> {
+        let past = self.past_of(reader, name).ok_or_else(|| crate::Error::no_history(name))?;
+        read_all(past.state(version), self.pages_of(reader, self.bucket(name)?))
+    }
+
+    /// Opens the collection of a key as a round does, or else a new one of this type.
+    pub(crate) fn collection_or_new<'a>(
+        &self,
+        reader: &'a dyn Read,
+        name: &BucketName,
+        key: Option<&Bytes>,
+        kind: Kind,
+    ) -> Result<Collection<StoredPages<'a>>, Failure> {
+        let bucket = self.buckets.get(name).copied().unwrap_or_default();
+        let pages = self.pages_of(reader, &bucket);
+        let keys = Keys::current(reader, self.generation().data(bucket.data_version()), 0);
+        let record = key.map(|key| keys.get(key)).transpose()?.flatten();
+        let head = record.map(|record| ValueRecord::from(record).head(&[])).transpose()?.flatten();
+        Ok(head.map_or_else(|| Collection::new(kind, pages), |head| Collection::open(head, pages)))
+    }
+
+    /// Forgets the changes so far, and keeps the next ones as if each bucket had a watcher.
+    pub(crate) fn watch_everything(&mut self, with_previous: bool) {
+        self.recent_changes = RecentChanges::after(self.version());
+        if with_previous {
+            self.recent_changes.want_previous();
+        }
+        let watch = |(name, history): (&BucketName, &History)| (name.clone(), RecentChanges::after(history.version()));
+        self.watched_histories = self.histories.iter().map(watch).collect();
+    }
+
+    /// Returns the changes since [`Machine::watch_everything`], which was called at `version`: those of the
+    /// group, and those of each history with its id. drey may drop changes from memory, so a list can be missing.
+    pub(crate) fn watched_changes(&self, version: Version) -> Vec<(Option<HistoryName>, Vector<Event>)> {
+        let events = |recent: &RecentChanges, history| recent.all().map(|change| change.event(history)).collect();
+        let mut lists = Vec::new();
+        if !self.recent_changes.has_forgotten_since(version) {
+            lists.push((None, events(&self.recent_changes, None)));
+        }
+        for (name, recent) in self.watched_histories.iter() {
+            let id = self.histories[name].id;
+            lists.push((Some((name.clone(), id)), events(recent, Some(id))));
+        }
+        lists
+    }
+}
+
+impl RecentChange {
+    fn event(&self, history: Option<Version>) -> Event {
+        let (kind, new, is_plain) = match &self.kind {
+            RecentKind::Put { value, expiry_ms, content, .. } => {
+                let is_plain = *content == crate::internal::Content::Value;
+                (ChangeKind::Put, Some((value.clone(), expiry_ms.map(u64::from))), is_plain)
+            }
+            RecentKind::Delete(_) => (ChangeKind::Delete, None, true),
+            RecentKind::Expire(_) => (ChangeKind::Expire, None, true),
+            RecentKind::Clear => (ChangeKind::Clear, None, true),
+            RecentKind::Drop => (ChangeKind::Drop, None, true),
+        };
+        let previous = self.previous.as_deref().filter(|previous| is_plain && !previous.is_head);
+        Event {
+            bucket: self.bucket.clone(),
+            history,
+            version: self.version,
+            kind,
+            key: self.key().cloned().unwrap_or_default(),
+            new,
+            previous: previous.map(|previous| (previous.value.clone(), previous.version)),
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The writes of the system group: members, users and roles, and the settings of the backup.
+
+use super::Generator;
+use crate::internal::Write;
+use crate::name::KeyRange;
+use crate::system::access::{AccessChange, Buckets, KeyGrant, Level, Record, RecordName, Role, User};
+use crate::system::{BackupChange, BackupSetting, Grant, Identity, Members, Permission, SystemWrite};
+use crate::types::{GroupId, Incarnation, NodeId};
+
+const USERS: [&str; 3] = ["user-1", "user-2", "user-3"];
+const ROLES: [&str; 2] = ["role-1", "role-2"];
+const BUCKETS: [&str; 3] = ["one", "other", "o*"];
+
+impl Generator<'_> {
+    pub(super) fn system_write(&self) -> Write {
+        let members = self.judge.machine.members().cloned().unwrap_or_default();
+        match self.dice.below(12) {
+            0..=3 => Write::System(self.membership_write(&members)),
+            4 => self.backup_write(&members),
+            _ => self.access_write(&members),
+        }
+    }
+
+    fn access_write(&self, members: &Members) -> Write {
+        match self.dice.below(8) {
+            0 => Write::System(SystemWrite::CreateIdentity {
+                identity: self.identity(),
+                only_first: self.dice.one_in(4),
+            }),
+            1 => Write::System(SystemWrite::RevokeIdentity { name: self.dice.pick(&USERS).into() }),
+            _ => Write::ChangeAccess(Box::new(self.access_change(members))),
+        }
+    }
+
+    fn identity(&self) -> Identity {
+        let name = self.dice.pick(&USERS);
+        let is_admin = self.dice.one_in(2);
+        let grant = || Grant { buckets: self.dice.pick(&BUCKETS).into(), permission: Permission::Write };
+        Identity {
+            name: name.into(),
+            token: (!self.dice.one_in(4)).then(|| [name.bytes().last().unwrap_or(0); 32]),
+            is_admin,
+            grants: if is_admin { Vec::new() } else { self.dice.several(1, 2, grant) },
+            created_ms: 1,
+            expires_ms: self.dice.one_in(5).then_some(9),
+        }
+    }
+
+    fn access_change(&self, members: &Members) -> AccessChange {
+        let nothing = Members::default();
+        let read = if self.dice.one_in(10) { nothing.identities() } else { members.identities() };
+        let role = || self.dice.pick(&ROLES).to_owned();
+        let grant = || KeyGrant {
+            buckets: Buckets::Named(self.dice.pick(&BUCKETS).into()),
+            keys: KeyRange::default(),
+            level: Level::Write,
+        };
+        let mut change = AccessChange::default();
+        change.enforces = self.dice.one_in(10);
+        for _ in 0..=self.dice.below(2) {
+            match self.dice.below(12) {
+                0 => _ = change.remove(read, RecordName::User(self.dice.pick(&USERS).into())),
+                1 | 2 => _ = change.remove(read, RecordName::Role(role())),
+                3 => change.put(read, Record::RevokedCertificate("01 user-1".into())),
+                4..=6 => change.put(read, Role { name: role(), grants: self.dice.several(0, 2, grant) }),
+                _ => {
+                    let user = User::from(&self.identity());
+                    let keyspace = read.user(&user.name).and_then(|former| former.keyspace.clone());
+                    let roles = self.dice.several(0, 1, role);
+                    change.put(read, User { roles, keyspace, is_enabled: !self.dice.one_in(8), ..user });
+                }
+            }
+        }
+        change
+    }
+
+    fn membership_write(&self, members: &Members) -> SystemWrite {
+        let number = 1 + self.dice.below(5);
+        let member = self.dice.pick_any(members.iter().map(|member| member.id)).filter(|_| !self.dice.one_in(4));
+        let member = member.unwrap_or(NodeId(self.dice.pick(&[number, u64::MAX])));
+        let address = format!("host{}:9000", self.about(number));
+        let changes = self.about(members.changes());
+        match self.dice.below(16) {
+            0..=3 => SystemWrite::Join {
+                name: format!("n{number}"),
+                address,
+                incarnation: (!self.dice.one_in(3)).then(|| Incarnation(self.about(number))),
+                never_votes: self.dice.one_in(4),
+            },
+            4 => SystemWrite::GiveVote { member, changes },
+            5 => SystemWrite::Move { member, address: format!("moved{}:9000", member.0) },
+            6 | 7 => SystemWrite::Leave { member },
+            8 | 9 => SystemWrite::RaiseFormat { format: self.judge.model.format.max(members.format()), changes },
+            _ => SystemWrite::Left { member, group: GroupId(self.dice.below(2) as u32) },
+        }
+    }
+
+    fn backup_write(&self, members: &Members) -> Write {
+        let fork = members.backup_state().fork;
+        let destination = members.backup_destination().filter(|_| !self.dice.one_in(4)).map_or(0, |it| it.hash());
+        let change = match self.dice.below(6) {
+            0 => BackupChange::IntervalMs(self.duration_ms()),
+            1 => BackupChange::Fork { from: self.about(fork.into()) as u32, to: fork + 1 },
+            2 | 3 => BackupChange::Verified {
+                destination,
+                at_ms: self.dice.below(9),
+                failure: self.dice.maybe(|| "lost".into()),
+            },
+            _ => {
+                let place = self.dice.pick(&["", "/one", "/other"]).into();
+                let setting = BackupSetting { place, keep_ms: self.keep_ms(), recipients: Vec::new(), since_ms: 1 };
+                return Write::SetBackup { setting: Box::new(setting) };
+            }
+        };
+        Write::ChangeBackup(Box::new(change))
+    }
+}

@@ -1,0 +1,20 @@
+//! Shows the members to the [reference model](crate::model).
+
+use super::Members;
+use crate::model::state::Cluster;
+
+impl Members {
+    pub(crate) fn contents(&self) -> Cluster {
+        Cluster {
+            changes: self.changes,
+            format: self.format(),
+            members: self.iter().map(|member| (member.id, member.clone())).collect(),
+            next_id: self.next_id,
+            removed: self.removed.iter().copied().collect(),
+            is_enforced: !self.identities.is_empty(),
+            records: self.identities.records().map(|record| (record.name(), record)).collect(),
+            backup: self.last_backup().cloned(),
+            backup_state: self.backup_state.clone(),
+        }
+    }
+}
