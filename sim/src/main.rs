@@ -13,6 +13,7 @@ use drey_sim::plan::overrides::Overrides;
 use drey_sim::run::report;
 use drey_sim::run::{Report, run_plan, run_plan_twice};
 use drey_sim::search::digest;
+use drey_sim::search::outcomes;
 use drey_sim::search::pool;
 use drey_sim::search::selection::Selection;
 use drey_sim::search::shrink::{self, Shrunk};
@@ -133,6 +134,18 @@ enum Command {
         #[arg(long)]
         threads: Option<usize>,
     },
+    /// Run many seeds, and print in how many each kind of write was applied, and refused for each reason.
+    Outcomes {
+        /// The number of seeds.
+        #[arg(long, default_value_t = 200)]
+        seeds: u64,
+        /// The first seed.
+        #[arg(long, default_value_t = 0)]
+        from: u64,
+        /// The number of threads, by default one for each core.
+        #[arg(long)]
+        threads: Option<usize>,
+    },
     /// Run many seeds, and print a hash of all events of each. Two builds must print the same.
     Digest {
         /// The number of seeds.
@@ -198,6 +211,9 @@ fn main() -> ExitCode {
             let wanted = all_bugs().filter(|bug| only.is_empty() || only.contains(&bug.number));
             let bugs: Vec<_> = wanted.take(quickest.unwrap_or(usize::MAX)).collect();
             !are_found(&bugs, &seeds, threads.unwrap_or_else(pool::cores))
+        }
+        Command::Outcomes { seeds, from, threads } => {
+            !outcomes::are_frequent(from..from + seeds, threads.unwrap_or_else(pool::cores))
         }
         Command::Digest { seeds, from, threads, driver } => {
             let threads = threads.unwrap_or_else(pool::cores);

@@ -15,6 +15,8 @@ pub mod expiry;
 pub mod false_replies;
 pub mod history;
 pub mod journals;
+#[doc(hidden)]
+pub mod judges;
 pub(crate) mod keyspaces;
 pub mod leaders;
 pub mod linearizability;

@@ -1,6 +1,6 @@
 //! The clients of the workloads. This file connects them to [`crate::workloads`].
 
-use drey_core::operation::{Command, Operation, ReadOp, Reply, WriteId};
+use drey_core::operation::{Command, Operation, ReadOp, Reply, Write, WriteId};
 use drey_core::wire::format::FORMAT;
 use drey_core::{Error, NodeId, RequestId};
 
@@ -42,10 +42,12 @@ impl Clients {
             None => {
                 let event = self.next_event();
                 let context = Context { ms: shared.now_ms, event, keyspace: &self.keyspace };
-                self.workloads[workload_client.workload_index].next(workload_client.number, &context)?
+                let workload = &mut self.workloads[workload_client.workload_index];
+                workload.next_with_judges(workload_client.number, &context, &shared.judges)?
             }
         };
         if let Operation::Write(command) = &request.operation
+            && !matches!(command.write, Write::System(_))
             && self.lacks_session(client, command.group(self.plan.groups))
         {
             let bucket = command.bucket.clone();

@@ -3,6 +3,7 @@
 
 use drey_core::config::Config;
 use drey_core::log::RecoveredLog;
+use drey_core::placement::all_groups;
 use drey_core::recovery::lost_store::Positions;
 use drey_core::store::StoreError;
 use drey_core::system::Founder;
@@ -101,6 +102,10 @@ impl Node {
         let config = self.config(ShardId(0));
         let mut process =
             Process::new((self.host, config, self.storage), &self.plan, rng, clock, shards, links, log.segments);
+        for group in all_groups(self.plan.groups).filter(|_| self.plan.compare_every() == 1) {
+            let result = process.check_contents(group, shared);
+            shared.record_result(result);
+        }
         process.doom = self.doom.take();
         process.set_disk_space(self.space, shared);
         shared.exchange.running.insert(self.host);

@@ -23,6 +23,8 @@ pub(crate) struct Mix {
     pub cache: bool,
     /// Whether sessions compete for the locks of Consul's API.
     pub lock_sessions: bool,
+    /// Whether clients send writes of every kind.
+    pub random_writes: bool,
 }
 
 /// The knobs of this thread. Dropping this restores the values of production.
@@ -47,6 +49,7 @@ impl Plan {
             imports: draw(300, Feature::Owners) && self.older == 0,
             cache: draw(300, Feature::Hoards) && self.older == 0,
             lock_sessions: draw(250, Feature::Locks) && self.older == 0,
+            random_writes: draw(600, Feature::Txns) && self.older == 0,
         }
     }
 

@@ -132,6 +132,7 @@ pub fn run_plan(plan: &Plan, driver: DriverKind, text: Text) -> Report {
     });
     let mut shared = world.shared.borrow_mut();
     shared.trace.mark();
+    shared.coverage.outcomes = shared.judges.tally();
     #[cfg(feature = "mutations")]
     shared.coverage.reached(drey_core::mutation::take_reached());
     Report {
@@ -442,6 +443,7 @@ fn check_stores(world: &World, plan: &Plan) -> Result<(), Violation> {
             process.check_memory(group)?;
             process.check_stray_keys(group)?;
             process.audit(group)?;
+            process.check_contents(group, &world.shared.borrow())?;
         }
     }
     Ok(())

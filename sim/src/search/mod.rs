@@ -4,6 +4,8 @@
 pub mod digest;
 #[cfg(feature = "mutations")]
 pub mod mutations;
+#[doc(hidden)]
+pub mod outcomes;
 pub mod planted_bugs;
 pub mod pool;
 pub mod selection;

@@ -2,6 +2,8 @@
 
 use drey_core::mutation::{ExtraMutation, Mutation};
 
+use crate::checkers::judges::{CONTENTS, ENTRIES};
+
 /// A planted bug, and what finds it.
 #[derive(Clone, Copy, Debug)]
 pub struct PlantedBug {
@@ -28,7 +30,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::HangingDiskLeads, "progress while a leader's disk hangs", 105),
     bug(Mutation::ExpiryByOwnClock, "what has expired stays gone", 57),
     bug(Mutation::SessionsNotInSnapshot, "equal states at equal indexes", 1),
-    bug(Mutation::EvictedSessionTakenForNew, "what cannot be done is refused, and says why", 15),
+    bug(Mutation::EvictedSessionTakenForNew, ENTRIES, 15),
     bug(Mutation::NoLeaderForProposed, "linearizability", 3),
     bug(Mutation::EveryoneMayGo, "every group follows the members", 0),
     bug(Mutation::RemovedLeaderLeads, "no more is waiting than there may be", 10),
@@ -38,7 +40,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::OldMembersCount, "a client finds its way", 661),
     bug(Mutation::ServedOneEarly, "nothing expires early", 229),
     bug(Mutation::PageSkipsLonger, "a scan shows one state", 3),
-    bug(Mutation::FullDiskLeads, "progress while a leader's disk is full", 321),
+    bug(Mutation::FullDiskLeads, "progress while a leader's disk is full", 393),
     bug(Mutation::ScrubSkipsValues, "a replica that differs is healed", 6),
     bug(Mutation::BoundsIgnored, "a bucket stays near its bound", 106),
     bug(Mutation::CommittedNotCompared, "progress after a disk was rolled back", 130),
@@ -47,13 +49,13 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::OutsidersAreMet, "strangers are sent away", 9),
     bug(Mutation::PurgeSkipsBucket, "a purge leaves nothing behind", 24),
     bug(Mutation::RaisedEarly, "the cluster's format is one that all members speak", 9),
-    bug(Mutation::RangeLeavesLast, "answers fit their questions", 0),
-    bug(Mutation::NoLeaderForForwarded, "acknowledged implies durable", 127),
+    bug(Mutation::RangeLeavesLast, ENTRIES, 0),
+    bug(Mutation::NoLeaderForForwarded, "acknowledged implies durable", 20),
     bug(Mutation::LostStateLeads, "progress after stores were lost", 218),
     bug(Mutation::WatchSplitsVersion, "a watch returns every change once, in order", 1),
     bug(Mutation::ReplacedBucketStays, "a replica remembers what its store holds", 20),
     bug(Mutation::InboxCountsOn, "a calm cluster comes to rest", 0),
-    bug(Mutation::VersionsNotSkipped, "a restored bucket is the archived one", 20),
+    bug(Mutation::VersionsNotSkipped, CONTENTS, 20),
     bug(Mutation::PositionsMissInstallation, "a log is enough to remain a member", 30),
     bug(Mutation::FailureTakenForDamage, "a store is given up if it is damaged, and only then", 27),
     bug(Mutation::WritesProlongFalseMembers, "limits hold as they are documented", 824),
@@ -61,22 +63,22 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::ChunksDoNotRenew, "what is used does not time out", 24),
     bug(Mutation::FormatRaisedForever, "retries end in a calm cluster", 0),
     bug(Mutation::ViewOnlyWithReplies, "a read uses no view below its index", 0),
-    bug(Mutation::ReceiptsNotKept, "no increment is done twice", 3),
-    bug(Mutation::FenceIgnored, "no increment is lost", 0),
+    bug(Mutation::ReceiptsNotKept, CONTENTS, 3),
+    bug(Mutation::FenceIgnored, "no increment is lost", 7),
     bug(Mutation::DoubtNotSettled, "a node finds out what became of its calls", 3),
     bug(Mutation::ProgressOneEarly, "progress never precedes its changes", 16),
-    bug(Mutation::CompactedVersionRemoved, "a history keeps what is neither old nor compacted", 13),
+    bug(Mutation::CompactedVersionRemoved, ENTRIES, 13),
     bug(Mutation::HistoryOnlyFromMemory, "a watch of a history has no silent gap", 13),
-    bug(Mutation::PastHasLaterKeys, "a past state is an older one with the changes since", 184),
-    bug(Mutation::RenewalIgnored, "a lease lasts as long as its last renewal says", 20),
-    bug(Mutation::LeaseLeavesKey, "a lease ends with all its keys, in one version", 23),
+    bug(Mutation::PastHasLaterKeys, CONTENTS, 0),
+    bug(Mutation::RenewalIgnored, CONTENTS, 20),
+    bug(Mutation::LeaseLeavesKey, ENTRIES, 3),
     bug(Mutation::StoredEventsLackPrevious, "all watchers of a keyspace get the same events", 3),
     bug(Mutation::ReplacedCollectionStays, "each page belongs to a collection", 0),
     bug(Mutation::TurnsIgnored, "blocked clients are served in their order", 0),
     bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 0),
     bug(Mutation::BufferNotRead, "a collection has the elements of its model", 4),
-    bug(Mutation::LargeWriteHalved, "an owner finds what it wrote", 28),
-    bug(Mutation::FailedPredecessorIgnored, "a round takes effect only after its predecessor", 148),
+    bug(Mutation::LargeWriteHalved, ENTRIES, 28),
+    bug(Mutation::FailedPredecessorIgnored, ENTRIES, 13),
 ];
 
 /// The bugs whose mutations a [`PlantedBug`] cannot name, each with its invariant and its seed.
@@ -94,13 +96,13 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::JobsOfGroupReordered, "the storage jobs of a group keep their order", 1),
     (ExtraMutation::ViewShowsLongJob, "no view shows a part of a long job", 0),
     (ExtraMutation::PersistWaitsForLongJob, "a persist does not wait for a long job", 0),
-    (ExtraMutation::ProtectionStays, "a bucket is protected until its protection is lifted", 0),
+    (ExtraMutation::ProtectionStays, ENTRIES, 0),
     (ExtraMutation::ImportedKeysExpire, "an importing bucket has the data of its offset", 0),
-    (ExtraMutation::ImportTakesOtherWrites, "an importing bucket refuses other writers", 0),
-    (ExtraMutation::ImportRepeatsSteps, "an importing bucket takes only the next step of its import", 0),
-    (ExtraMutation::DefaultTtlEvicted, "only keys with a client's time to live are evicted", 13),
-    (ExtraMutation::HeldLockAcquired, "no lock has two sessions", 3),
-    (ExtraMutation::LockDelayIgnored, "nobody gets a lock within its delay", 16),
+    (ExtraMutation::ImportTakesOtherWrites, ENTRIES, 0),
+    (ExtraMutation::ImportRepeatsSteps, ENTRIES, 0),
+    (ExtraMutation::DefaultTtlEvicted, ENTRIES, 13),
+    (ExtraMutation::HeldLockAcquired, ENTRIES, 3),
+    (ExtraMutation::LockDelayIgnored, ENTRIES, 16),
 ];
 
 /// A planted bug with a mutation of either type.
@@ -163,6 +165,27 @@ mod tests {
                 "progress with a leader that was cut off",
                 "reads need no writes",
                 "writes go on after a pause",
+            ],
+        ),
+        (
+            "the reference model objects to its planted bug first",
+            &[
+                "a bucket is protected until its protection is lifted",
+                "a history keeps what is neither old nor compacted",
+                "a lease ends with all its keys, in one version",
+                "a lease lasts as long as its last renewal says",
+                "a past state is an older one with the changes since",
+                "a restored bucket is the archived one",
+                "a round takes effect only after its predecessor",
+                "an importing bucket refuses other writers",
+                "an importing bucket takes only the next step of its import",
+                "an owner finds what it wrote",
+                "answers fit their questions",
+                "no increment is done twice",
+                "no lock has two sessions",
+                "nobody gets a lock within its delay",
+                "only keys with a client's time to live are evicted",
+                "what cannot be done is refused, and says why",
             ],
         ),
         (
@@ -234,8 +257,10 @@ mod tests {
     fn each_mutation_is_listed_with_an_invariant_of_its_own() {
         let listed: Vec<Mutation> = PLANTED_BUGS.iter().map(|bug| bug.mutation).collect();
         assert_eq!(listed, Mutation::ALL);
-        let invariants: BTreeSet<&str> = all_bugs().map(|bug| bug.invariant).collect();
-        assert_eq!(invariants.len(), all_bugs().count());
+        // The reference model judges all data, so its two invariants find many bugs.
+        let others =
+            || all_bugs().map(|bug| bug.invariant).filter(|invariant| ![ENTRIES, CONTENTS].contains(invariant));
+        assert_eq!(others().collect::<BTreeSet<_>>().len(), others().count());
         assert!(EXTRA_BUGS.iter().map(|(mutation, ..)| mutation).eq(ExtraMutation::ALL));
     }
 

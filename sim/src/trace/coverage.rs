@@ -5,6 +5,7 @@
 #[cfg(feature = "mutations")]
 use std::collections::BTreeMap;
 
+use drey_core::internal::model::Tally;
 #[cfg(feature = "mutations")]
 use drey_core::mutation::{Mutation, Reached};
 use drey_core::operation::{Command, Operation, ReadOp, Reply, Request, Write};
@@ -229,6 +230,8 @@ pub struct Coverage {
     requests: [u64; Requests::NAMES.len()],
     errors: [u64; Errors::NAMES.len()],
     operations: Operations,
+    /// What has become of the writes that the reference model has judged.
+    pub(crate) outcomes: Tally,
     /// How often the site of each mutation was reached, by the mutation's number, file and line.
     #[cfg(feature = "mutations")]
     sites: BTreeMap<(u8, &'static str, u32), u64>,
@@ -313,6 +316,7 @@ impl Coverage {
         sum(&mut self.requests, &other.requests);
         sum(&mut self.errors, &other.errors);
         self.operations.add(&other.operations);
+        self.outcomes.add(&other.outcomes);
         #[cfg(feature = "mutations")]
         other.sites.iter().for_each(|(site, times)| *self.sites.entry(*site).or_default() += times);
     }

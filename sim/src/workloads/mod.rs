@@ -21,6 +21,7 @@ pub mod owned_buckets;
 mod pages;
 pub(crate) mod programs;
 pub(crate) mod queues;
+pub(crate) mod random_writes;
 mod restores;
 mod subset;
 pub mod table;
@@ -32,6 +33,7 @@ use drey_core::operation::{Operation, Reply};
 use drey_core::{Error, NodeId};
 
 use crate::checkers::Violation;
+use crate::checkers::judges::Judges;
 use crate::clients::sessions::was_not_proposed;
 use crate::plan::Plan;
 use crate::workloads::keyspace::Keyspace;
@@ -118,6 +120,12 @@ pub struct ReplyOrigin {
 pub trait Workload {
     /// Returns the next request of a client, if there is one now.
     fn next(&mut self, client: usize, context: &Context<'_>) -> Option<Request>;
+
+    /// Like [`Workload::next`], for clients that aim at the state of the reference model.
+    #[doc(hidden)]
+    fn next_with_judges(&mut self, client: usize, context: &Context<'_>, _judges: &Judges) -> Option<Request> {
+        self.next(client, context)
+    }
 
     /// Returns whether a client sends its next request at once, such as that for another page.
     fn is_hurried(&self, _client: usize) -> bool {
@@ -236,6 +244,9 @@ pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
     }
     if counts.invalid_requests > 0 {
         workloads.push((counts.invalid_requests, Box::new(invalid_requests::InvalidRequests::new(plan))));
+    }
+    if mix.random_writes {
+        workloads.push((random_writes::CLIENTS, Box::new(random_writes::RandomWrites::new(plan))));
     }
     workloads
 }

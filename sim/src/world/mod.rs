@@ -16,6 +16,7 @@ use drey_core::{DiskSpace, GroupId, NodeId};
 
 use crate::backups::Backups;
 use crate::checkers::Violation;
+use crate::checkers::judges::Judges;
 use crate::clients::Clients;
 use crate::clients::operator::{MEMBERS_WANTED_MIN, Operator};
 use crate::driver::{Driver, DriverKind, Host, Net, drive};
@@ -76,6 +77,7 @@ impl World {
         let plan = Rc::new(plan);
         let network = Network::new(Rng::stream(plan.seed, "network", 0), plan.network, plan.hosts() + 1);
         let shared = Rc::new(RefCell::new(Shared::new(Trace::new(text), network)));
+        shared.borrow_mut().judges = Judges::new(&plan);
         let clients = Rc::new(RefCell::new(Clients::new(&plan)));
         let new_node = |host| Rc::new(RefCell::new(Node::new(host, plan.clone())));
         let nodes: Vec<_> = (1..=plan.hosts()).map(new_node).collect();

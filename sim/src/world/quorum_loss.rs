@@ -14,6 +14,7 @@ impl World {
         self.epoch += 1;
         let mut shared = self.shared.borrow_mut();
         shared.cluster_checker.begin_epoch();
+        shared.judges.dismiss();
         shared.record_fault(
             survivor,
             Fault::QuorumLost,

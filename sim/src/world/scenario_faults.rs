@@ -99,6 +99,7 @@ impl World {
     pub fn begin_new_history(&mut self, hosts: &[usize]) {
         let mut shared = self.shared.borrow_mut();
         shared.cluster_checker.forget_states();
+        shared.judges.dismiss();
         for &host in hosts {
             let node = self.nodes[host - 1].borrow().id();
             all_groups(self.plan.groups).for_each(|group| shared.divergence.mark_diverged(group, node));

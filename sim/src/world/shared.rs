@@ -11,6 +11,7 @@ use drey_core::{DiskSpace, GroupId, NodeId};
 use crate::checkers::clock_offsets::ClockOffsets;
 use crate::checkers::corruptions::Corruptions;
 use crate::checkers::divergence::Divergence;
+use crate::checkers::judges::Judges;
 use crate::checkers::{ClusterChecker, Violation};
 use crate::clients::Exchange;
 use crate::driver::{Datagram, Net};
@@ -69,6 +70,7 @@ pub struct Shared {
     /// A leader's host that has run a round in this tick.
     pub(crate) host_of_round: Option<usize>,
     pub(crate) clock_offsets: ClockOffsets,
+    pub(crate) judges: Judges,
     violation: Option<Violation>,
 }
 
@@ -97,6 +99,7 @@ impl Shared {
             divergence: Divergence::default(),
             host_of_round: None,
             clock_offsets: ClockOffsets::default(),
+            judges: Judges::default(),
             violation: None,
         }
     }

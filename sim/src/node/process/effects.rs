@@ -23,6 +23,7 @@ use crate::rng::Rng;
 use crate::timeline::{Event as TimelineEvent, EventKind, describe};
 use crate::trace::coverage::work_of;
 use crate::trace::fingerprint::OutputFingerprint;
+use crate::workloads::random_writes;
 use crate::world::shared::Shared;
 
 // The name of earlier releases.
@@ -203,6 +204,7 @@ impl EffectRunner<'_> {
                 // Drills and the workloads with bounded buckets reach other quotas, and judge them.
                 if let Err(Error::QuotaExceeded(why)) = &answer
                     && !BOUNDED_BUCKETS.iter().any(|name| why.contains(&format!("bucket {name:?}")))
+                    && !why.contains(&format!("bucket \"{}", random_writes::PREFIX))
                     && !self.shared.exchange.drilled.contains_key(&id)
                 {
                     self.shared.check_space_refusal(why);

@@ -13,6 +13,7 @@ use drey_core::{GroupId, NodeId};
 use super::Process;
 use crate::checkers::Violation;
 use crate::faults::targeted::ReplicaView;
+use crate::world::shared::Shared;
 
 impl Process {
     pub(super) fn applied(&self, group: GroupId) -> u64 {
@@ -31,7 +32,7 @@ impl Process {
     }
 
     /// Returns whether it has lost the state of a group with its store.
-    pub(super) fn has_lost(&self, group: GroupId) -> bool {
+    fn has_lost(&self, group: GroupId) -> bool {
         self.shards[self.shard_of(group)].worker().group(group).is_some_and(|machine| machine.is_lost())
     }
 
@@ -45,6 +46,21 @@ impl Process {
         };
         let seen = format!("node {} group {group}: {seen}", self.node);
         Err(Violation { group: Some(group), ..Violation::new("a replica remembers what its store holds", seen) })
+    }
+
+    /// Returns whether a replica should have the state of all others at its index.
+    pub(super) fn is_intact(&self, group: GroupId, shared: &Shared) -> bool {
+        let is_corrupted =
+            shared.corrupted.is_wrong(group, self.node) || shared.divergence.has_diverged(group, self.node);
+        !is_corrupted && !self.has_lost(group)
+    }
+
+    /// Checks that a replica has the contents of the reference model.
+    pub(crate) fn check_contents(&self, group: GroupId, shared: &Shared) -> Result<(), Violation> {
+        let is_intact = self.is_intact(group, shared);
+        let worker = &self.shards[self.shard_of(group)].worker();
+        let machine = worker.group(group).filter(|_| is_intact);
+        machine.map_or(Ok(()), |machine| shared.judges.contents(self.node, machine, worker.store()))
     }
 
     /// Checks that every key in the store belongs to something once nothing is left to purge.

@@ -7,10 +7,14 @@ use super::reads::PoolWork;
 use crate::checkers::Violation;
 use crate::faults::Fault;
 use crate::node::store::{failing_after, noting_reads};
+use crate::rng::Rng;
 use crate::world::shared::Shared;
+use drey_core::GroupId;
 
 /// The most calls of the store that succeed in a job before one fails.
 const CALLS_BEFORE_FAILURE_MAX: u64 = 3;
+/// The contents are compared after one in so many of the jobs whose states are compared.
+const CONTENTS_COMPARED_IN: u64 = 32;
 /// Snapshots are rare, so their installation fails more often than other jobs.
 const INSTALLATION_FAILS_IN: u64 = 4;
 
@@ -86,6 +90,21 @@ impl Process {
         done
     }
 
+    /// Compares all replies. Compares the contents after a snapshot, and after some other jobs.
+    fn compare_with_model(&self, group: GroupId, done: &StorageDone, shared: &mut Shared) {
+        let mut result = Ok(());
+        let mut is_due = true;
+        if let StorageDone::Applied { replies, index, .. } = done {
+            let mut replies = replies.iter().filter(|_| self.is_intact(group, shared));
+            result =
+                replies.try_for_each(|(index, answers)| shared.judges.replies((group, *index), self.node, answers));
+            is_due =
+                Rng::stream(shared.now_ms, "contents", index.0).below(CONTENTS_COMPARED_IN * self.compare_every) == 0;
+        }
+        result = result.and_then(|()| if is_due { self.check_contents(group, shared) } else { Ok(()) });
+        shared.record_result(result);
+    }
+
     fn check_state(&self, number: usize, done: &StorageDone, shared: &mut Shared) {
         match done {
             StorageDone::Applied { group, clock, .. } | StorageDone::SnapshotInstalled { group, clock, .. } => {
@@ -94,15 +113,14 @@ impl Process {
                 let applied = self.applied(*group);
                 shared.exchange.applied.insert((*group, self.host), applied);
                 shared.clock_offsets.applied(*group, drey_core::LogIndex(applied), clock.stamp.walls_ahead_ms);
-                let is_corrupted =
-                    shared.corrupted.is_wrong(*group, self.node) || shared.divergence.has_diverged(*group, self.node);
-                if applied.is_multiple_of(self.compare_every) && !is_corrupted && !self.has_lost(*group) {
+                if applied.is_multiple_of(self.compare_every) && self.is_intact(*group, shared) {
                     let (_, hash) = self.state(*group);
                     let result = shared.cluster_checker.state(*group, applied, self.node, hash);
                     shared.record_result(result);
                     let result = self.check_memory(*group);
                     shared.record_result(result);
                 }
+                self.compare_with_model(*group, done, shared);
             }
             StorageDone::Purged { group, more: false, .. } => {
                 let result = self.check_stray_keys(*group);

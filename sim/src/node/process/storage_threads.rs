@@ -163,7 +163,7 @@ impl Process {
         running.threads.schedule.end(group, time);
     }
 
-    /// Returns whether a job lacks no entry before its own.
+    /// Returns whether a job lacks no entry before its own. The reference model judges the entries of such a job.
     fn check_order(&self, job: &StorageJob, shared: &mut Shared) -> bool {
         let StorageJob::Apply { group, entries } = job else { return true };
         let applied = self.applied(*group);
@@ -171,6 +171,10 @@ impl Process {
         if !is_in_order {
             let seen = format!("node {} group {group}: entry {} follows {applied}", self.node, entries[0].index);
             shared.record_violation(Violation::new("the storage jobs of a group keep their order", seen));
+        }
+        if is_in_order && !self.disk_failed {
+            let judged = shared.judges.entries(*group, self.node, entries);
+            shared.record_result(judged);
         }
         is_in_order
     }
