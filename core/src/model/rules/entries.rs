@@ -43,8 +43,8 @@ impl Model {
         if entry.term != self.term {
             self.term = entry.term;
             self.term_began_ms = self.state.clock_ms;
-            self.pause_leases_after_election();
         }
+        self.pause_leases_after_election();
         if entry.ends_outage {
             self.restart_leases();
         }

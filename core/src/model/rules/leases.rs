@@ -64,8 +64,9 @@ impl Model {
 
     /// Creates a lease, or gives it other times.
     pub(super) fn set_lease(&mut self, name: &BucketName, lease: keyspace::Lease) -> Result<keyspace::Lease, Why> {
-        let expiry_ms = self.state.clock_ms + lease.left_ms;
+        let (expiry_ms, term) = (self.state.clock_ms + lease.left_ms, self.term);
         let keyspace = self.keyspace_mut(name)?;
+        keyspace.term = Note(term);
         let old = keyspace.leases.remove(&lease.id);
         keyspace.granted += u64::from(old.is_none());
         let session = old.and_then(|old| old.session);
@@ -187,9 +188,14 @@ impl Model {
         self.names().into_iter().filter(is_running).collect()
     }
 
-    /// Nobody could renew a lease while the group had no leader.
+    /// Nobody could renew a lease while the group had no leader. Paused leases get this time after their pause.
     pub(super) fn pause_leases_after_election(&mut self) {
-        self.keyspaces_with_running_leases().iter().for_each(|name| self.resume_leases(name));
+        let term = self.term;
+        for name in self.keyspaces_with_running_leases() {
+            if self.keyspace_mut(&name).is_ok_and(|keyspace| std::mem::replace(&mut keyspace.term.0, term) != term) {
+                self.resume_leases(&name);
+            }
+        }
     }
 
     /// After an outage, each lease lasts at least its whole time.

@@ -101,9 +101,7 @@ impl Model {
                 due.push((oldest.clock_ms + history.keep_ms + COMPACTION_DELAY_MS, "a change"));
             }
             for keyspace in history.keyspace.iter().filter(|keyspace| !keyspace.is_paused) {
-                // After an election during a pause, drey may grant the grace period twice.
-                let grace_until_ms =
-                    (keyspace.grace_until_ms.0 + LEASE_GRACE_MS).max(self.term_began_ms + LEASE_GRACE_MS);
+                let grace_until_ms = keyspace.grace_until_ms.0.max(self.term_began_ms + LEASE_GRACE_MS);
                 due.extend(keyspace.leases.values().map(|lease| (lease.expiry_ms.max(grace_until_ms), "a lease")));
             }
         }

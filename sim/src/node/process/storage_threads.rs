@@ -172,7 +172,7 @@ impl Process {
             let seen = format!("node {} group {group}: entry {} follows {applied}", self.node, entries[0].index);
             shared.record_violation(Violation::new("the storage jobs of a group keep their order", seen));
         }
-        if is_in_order && !self.disk_failed {
+        if is_in_order {
             let judged = shared.judges.entries(*group, self.node, entries);
             shared.record_result(judged);
         }
