@@ -33,7 +33,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::EvictedSessionTakenForNew, ENTRIES, 15),
     bug(Mutation::NoLeaderForProposed, "linearizability", 3),
     bug(Mutation::EveryoneMayGo, "every group follows the members", 0),
-    bug(Mutation::RemovedLeaderLeads, "no more is waiting than there may be", 10),
+    bug(Mutation::RemovedLeaderLeads, "no more is waiting than there may be", 208),
     bug(Mutation::NewcomersAreStrangers, "peers understand each other", 3),
     bug(Mutation::CarriedFasterThanWritten, "new entries wait for the copies of one segment at most", 6),
     bug(Mutation::RemovedCampaigns, "nothing panics", 445),
