@@ -116,7 +116,7 @@ fn a_revert_finds_the_hidden_flags_of_more_keys_than_one_read_scans() {
     let mut plane = Plane::start();
     let rows = (1..=KEYS).map(|number| json!({"key": format!("flagged/{number:03}"), "flags": number, "value": ""}));
     plane.home.write("keys.json", Value::from_iter(rows).to_string());
-    plane.run("import etcd keys.json").done();
+    plane.run("import etcd keys.json").noted(&["Consul's clients read bucket `consul`"]);
     let good = plane.delete_and_compact();
 
     plane.run(&format!("revert etcd --to {good} --yes")).done();
