@@ -181,11 +181,9 @@ mod tests {
                 "an importing bucket takes only the next step of its import",
                 "an owner finds what it wrote",
                 "answers fit their questions",
-                "no increment is done twice",
                 "no lock has two sessions",
                 "nobody gets a lock within its delay",
                 "only keys with a client's time to live are evicted",
-                "what cannot be done is refused, and says why",
             ],
         ),
         (

@@ -16,8 +16,6 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 
 pub(super) const CLIENTS: usize = 4;
-/// The names of all its buckets begin with this.
-pub(crate) const PREFIX: &str = "random-";
 /// The average time between two writes. Other workloads need their share of a run's operations.
 const PAUSE_MS: u64 = 50;
 /// Writes to the system group, per mille.
@@ -41,12 +39,17 @@ impl RandomWrites {
     pub(super) fn new(plan: &Plan) -> RandomWrites {
         let mut rng = Rng::stream(plan.seed, "random writes", 0);
         let group = GroupId(rng.between(1, plan.groups.into()) as u32);
-        let all = (0..).filter_map(|number| BucketName::new(format!("{PREFIX}{number}")).ok());
+        let all = (0..).filter_map(|number| BucketName::new(bucket_name(number)).ok());
         let mut names: Vec<BucketName> = all.filter(|name| group_of(name, plan.groups) == group).take(2).collect();
         names.extend(unfinished_names(&names[0], plan.groups).next());
         let changes_access = plan.workloads.identities == 0 && plan.drill.is_none();
         RandomWrites { rng, sent: 0, group, names, changes_access, cleanup: None, is_cleaning: false }
     }
+}
+
+/// Returns the name of one of its buckets. The names of unfinished copies begin in the same way.
+pub(crate) fn bucket_name(suffix: impl std::fmt::Display) -> String {
+    format!("random-{suffix}")
 }
 
 /// The operator of a run changes the members and the backup, together with the real machines. No machine has

@@ -204,7 +204,7 @@ impl EffectRunner<'_> {
                 // Drills and the workloads with bounded buckets reach other quotas, and judge them.
                 if let Err(Error::QuotaExceeded(why)) = &answer
                     && !BOUNDED_BUCKETS.iter().any(|name| why.contains(&format!("bucket {name:?}")))
-                    && !why.contains(&format!("bucket \"{}", random_writes::PREFIX))
+                    && !why.contains(&format!("bucket \"{}", random_writes::bucket_name("")))
                     && !self.shared.exchange.drilled.contains_key(&id)
                 {
                     self.shared.check_space_refusal(why);
