@@ -55,10 +55,12 @@ impl Shard {
         let replica = self.replicas.get(&group).filter(|replica| !replica.is_installing())?;
         let (index, time_ms) = (replica.applied_index(), wall_time_ms(replica.applied_stamp()));
         let applied = position_in_log(replica, index, time_ms)?;
-        let Some(after) = after.filter(|after| after.index >= replica.raft.truncated().0) else {
-            return Some(Tail::Truncated(applied));
-        };
-        if after.index > replica.raft.committed() || position_in_log(replica, after.index, after.time_ms) != Some(after)
+        let (truncated_index, truncated_term) = replica.raft.truncated();
+        // Terms never fall within a log, so no dropped entry had a higher term than the last of them.
+        let may_be_dropped = |after: &Position| after.index < truncated_index && after.term <= truncated_term;
+        let Some(after) = after.filter(|after| !may_be_dropped(after)) else { return Some(Tail::Truncated(applied)) };
+        if !(truncated_index..=replica.raft.committed()).contains(&after.index)
+            || position_in_log(replica, after.index, after.time_ms) != Some(after)
         {
             return Some(Tail::Diverged(applied));
         }

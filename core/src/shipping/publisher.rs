@@ -67,6 +67,8 @@ pub struct Publisher {
     /// The terms of which a late manifest has arrived. A leader confirms its term before each put, so a second
     /// one is from another cluster.
     late_terms: SortedSet<Term>,
+    /// The highest number that such a manifest can have. It continues one that was saved before this leader's term.
+    late_sequence_max: Option<u64>,
     forks: Forks,
     forks_due_ms: u64,
     /// The monotonic time when the number of forks last changed.
@@ -143,6 +145,7 @@ impl Publisher {
     /// Returns the last manifest, once this cluster may continue it.
     fn claim(&mut self, writer: &Writer<'_>) -> Result<Option<Manifest>, ObjectError> {
         let found = Manifest::read_or_default(&writer.objects())?;
+        self.late_sequence_max.get_or_insert(found.sequence.saturating_add(1));
         if found.term == Term(0) {
             let origin = Origin::read(writer.root, writer.destination.fork)?;
             let origin = origin.map(|origin| origin.with_end_of_parent(writer.root)).transpose()?;
@@ -157,6 +160,8 @@ impl Publisher {
             || found.term > writer.term
             || (found.term < writer.term && ExtraMutation::PredecessorTakenForRival.is_on())
             || (is_cold && self.watched.is_none() && found.groups.iter().any(|saved| writer.lacks(saved)));
+        // A cluster that has not moved as a whole can only tell from its log whether a stranger is a former member.
+        let is_unknown = is_elsewhere && !is_cold && matches!(tail, Tail::Truncated(_));
         let is_recovered = found.epoch != writer.leader.epoch();
         let may_run = is_cold && !found.is_last;
         let cause = if ExtraMutation::SecondWriterIgnored.is_on() {
@@ -167,7 +172,7 @@ impl Publisher {
             ForkCause::OutdatedCopy
         } else if writer.is_copy || (may_run && is_elsewhere && writer.next_within_ms(&found) > WATCH_MS_MAX) {
             ForkCause::Copied
-        } else if is_outdated {
+        } else if is_outdated || is_unknown {
             ForkCause::Diverged
         } else {
             return Ok((!may_run || self.has_ended(writer, &found)?).then_some(found));
@@ -204,7 +209,9 @@ impl Publisher {
 
     /// Fails unless a new manifest can be the late put of a former leader.
     fn tolerate(&mut self, writer: &Writer<'_>, found: &Manifest) -> Result<(), ObjectError> {
-        let is_late = found.term <= writer.term && self.late_terms.insert(found.term);
+        let is_late = found.term <= writer.term
+            && Some(found.sequence) <= self.late_sequence_max
+            && self.late_terms.insert(found.term);
         match is_late || ExtraMutation::SecondWriterIgnored.is_on() {
             true => Ok(()),
             false => Err(ObjectError::MustFork(ForkCause::SecondWriter)),

@@ -150,3 +150,16 @@ fn a_disk_image_forks_if_the_interval_is_too_long_to_watch() {
     run(root, 61..62, &mut [&mut original]);
     assert_eq!((original.state(), Forks::read(root).unwrap().obvious()), ((0, true), Some(0)));
 }
+
+#[test]
+fn only_the_manifest_after_a_leaders_first_look_can_be_a_late_one() {
+    let root = &Names::default();
+    let mut original = Cluster::start(3, &[1], false);
+    run(root, 1..5, &mut [&mut original]);
+    // The original cannot reach the store for a while, and then has a higher term than the image.
+    let mut image = Cluster::start(4, &[1, 3], false);
+    run(root, 5..15, &mut [&mut image]);
+    original.term = 5;
+    run(root, 15..20, &mut [&mut original]);
+    assert_eq!([image.destination.fork, original.destination.fork], [0, 1]);
+}
