@@ -28,7 +28,7 @@ use crate::scheduler::cost::Cost;
 use crate::storage_jobs::Committed;
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::types::LogIndex;
-use crate::wire::format::{FORMAT, FORMAT_OLDEST};
+use crate::wire::format::{FORMAT, FORMAT_OLDEST, corrections};
 
 /// For so many bytes of its commands, an entry removes one more page of garbage.
 const COMMAND_BYTES_PER_PAGE: usize = 128;
@@ -330,7 +330,10 @@ impl Applier<'_> {
         }
         let entry = self.applied_entry();
         let (answer, bytes) = self.apply_to_keep(command, IDEMPOTENCY_REPLY_BYTES_MAX / 2)?;
-        self.machine.idempotency.keep_reply(id, tenant, bytes, entry, &mut self.writes);
+        let may_succeed_later = matches!(answer, Err(Error::QuotaExceeded(_)));
+        if !may_succeed_later || self.format < corrections::QUOTA_REFUSAL_NOT_KEPT {
+            self.machine.idempotency.keep_reply(id, tenant, bytes, entry, &mut self.writes);
+        }
         Ok(answer)
     }
 

@@ -9,9 +9,9 @@ use std::collections::VecDeque;
 use imbl::Vector;
 
 use super::difference::{compare, compare_lists, compare_maps, compare_states};
-use super::generator::Generator;
+use super::generator::{Dice, Generator};
 use super::outcomes::Tally;
-use super::rules::Model;
+use super::rules::{Model, Outcome};
 use super::state::{Answer, Event, State};
 use crate::collection::Summary;
 use crate::error::Error;
@@ -19,6 +19,7 @@ use crate::internal::Command;
 use crate::machine::inspection::EntryDecoder;
 use crate::machine::{Failure, Machine, choices};
 use crate::name::BucketName;
+use crate::shipping::{GroupFolder, Replay, Until};
 use crate::storage_jobs::Committed;
 use crate::store::{MemoryStore, Read, Store};
 use crate::system::Founder;
@@ -30,6 +31,12 @@ const KEPT_ENTRIES: usize = 2_048;
 const SWEEP_PAUSE_MS: u64 = 10;
 /// The number of keys that one step of a purge removes.
 const PURGED_KEYS: usize = 64;
+
+/// A bucket with more keys and changes than this is too slow to read and to restore all the time.
+const EXAMINED_ITEMS_MAX: usize = 400;
+
+/// The number of writes among which the rarest is chosen.
+const CANDIDATES: usize = 24;
 
 /// What an entry has led to.
 struct Prediction {
@@ -79,6 +86,23 @@ impl Judge {
         Generator::new(self, seed, names).command()
     }
 
+    /// Draws several writes, and returns the one whose outcome has been the rarest in this group so far. `aimed` counts
+    /// the outcomes that earlier calls have chosen, because a leader may refuse a write that then never reaches the log.
+    pub fn draw_rare_write(&self, seed: u64, names: &[BucketName], aimed: &mut Tally) -> Command {
+        let dice = Dice::new(seed);
+        let candidate = |_| {
+            let command = Generator::new(self, dice.below(u64::MAX), names).unusual_command();
+            (self.model.foresee(&command), command)
+        };
+        let times = |(outcome, command): &(Outcome, Command)| {
+            self.tally.times(&command.write, *outcome).saturating_add(aimed.times(&command.write, *outcome))
+        };
+        let (outcome, command) = (0..CANDIDATES).map(candidate).min_by_key(times).expect("there are candidates");
+        // The table of outcomes need not have what the model foresees without drey's choices.
+        drop(aimed.count(&command.write, outcome));
+        command
+    }
+
     /// Applies the next entry. An error describes how its replies or its events differ from the model's.
     pub fn apply(&mut self, entry: &Committed) -> Result<(), String> {
         let version = self.machine.version();
@@ -103,6 +127,7 @@ impl Judge {
                 commands.zip(outcomes).try_for_each(|(command, outcome)| self.tally.count(&command.write, outcome));
             judged = self.model.objections.pop_front().map_or(judged, Err);
             judged = judged.and_then(|()| self.compare_events(version, with_previous));
+            judged = judged.and_then(|()| self.compare_user_names());
         }
         self.predictions.drain(..self.predictions.len().saturating_sub(KEPT_ENTRIES));
         self.predictions.push_back(Prediction { answers, state: self.model.state.clone() });
@@ -133,9 +158,36 @@ impl Judge {
         })
     }
 
+    fn compare_user_names(&self) -> Result<(), String> {
+        let is_known = |name: &str| self.machine.members().is_some_and(|members| members.has_or_had_identity(name));
+        compare("a forgotten name of a user", &self.model.user_names.iter().find(|name| !is_known(name)), &None)
+    }
+
     fn prediction(&self, index: LogIndex) -> Option<&Prediction> {
         let later = self.applied().0.checked_sub(index.0)?;
         self.predictions.iter().nth_back(later as usize)
+    }
+
+    pub(super) fn last_answers(&self) -> &[Answer] {
+        self.predictions.back().map_or(&[], |prediction| &prediction.answers)
+    }
+
+    /// Returns drey's reader for a copy of the present state.
+    pub(super) fn reader(&self) -> Result<Replay<MemoryStore>, String> {
+        let folder = GroupFolder { group: self.model.group, groups: self.model.groups };
+        Replay::new(self.store.clone(), folder, Until::End).map_err(describe)
+    }
+
+    /// Reads a random bucket as clients do, and takes it through a backup and a restore.
+    pub fn examine_bucket(&self, seed: u64) -> Result<(), String> {
+        let dice = Dice::new(seed);
+        let small = self.model.state.buckets.iter().filter(|(_, bucket)| {
+            let changes = bucket.history.as_ref().map_or(0, |history| history.changes.len());
+            bucket.keys.len() + changes <= EXAMINED_ITEMS_MAX
+        });
+        let Some((name, _)) = dice.pick_any(small) else { return Ok(()) };
+        self.check_reads(name, seed)?;
+        self.check_restore(name, &dice)
     }
 
     /// Compares the replies that a replica has given for an entry.

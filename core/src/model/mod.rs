@@ -6,6 +6,7 @@
 //!
 //! - `state` has the data, `rules` the meaning of each write, and `refusal` the reasons for refusing one.
 //!   These three are the specification.
+//! - `reads` says what reads return, and `restores` what a bucket has after a backup and a restore.
 //! - `judge` runs drey and the model side by side, and `difference` describes how two states differ.
 //! - `generator` draws random writes of every kind, and `outcomes` lists what can become of each.
 //! - `tests` runs short random logs against the state machine alone. The simulator gives the judge each entry
@@ -15,7 +16,9 @@ mod difference;
 mod generator;
 mod judge;
 mod outcomes;
+mod reads;
 mod refusal;
+mod restores;
 mod rules;
 pub(crate) mod state;
 #[cfg(test)]

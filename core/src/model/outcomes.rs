@@ -8,7 +8,7 @@ use crate::internal::Write;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::system::SystemWrite;
 
-/// Lists each kind of write with the refusals that depend on its own rules. The match has no default arm.
+/// Lists each kind of write with its refusals. The match has no default arm.
 macro_rules! kinds {
     ($($kind:ident = $pattern:pat => [$($why:ident),*],)*) => {
         const KINDS: &[(&str, &[Why])] = &[$((stringify!($kind), &[$(Why::$why),*]),)*];
@@ -20,41 +20,45 @@ macro_rules! kinds {
 }
 
 kinds! {
-    Put = Write::Put { .. } => [],
-    Delete = Write::Delete { .. } => [],
-    Expire = Write::Expire { .. } => [],
-    DeleteRange = Write::DeleteRange { .. } => [Protected],
-    Batch = Write::Batch { .. } => [Protected, NotANumber, WrongType],
-    Txn = Write::Txn { .. } => [Protected, NotANumber, WrongType],
+    Put = Write::Put { .. } => [NoBucket, Importing],
+    Delete = Write::Delete { .. } => [NoBucket, Importing],
+    Expire = Write::Expire { .. } => [NoBucket, Importing],
+    DeleteRange = Write::DeleteRange { .. } => [NoBucket, Importing, Protected],
+    Batch = Write::Batch { .. } => [NoBucket, Importing, Protected, NotANumber, WrongType],
+    Txn = Write::Txn { .. } => [NoBucket, Importing, Protected, NotANumber, WrongType],
     Transaction = Write::Transaction(_) | Write::Keyspace(KeyspaceWrite::Transaction { .. }) => [
-        Protected, NotANumber, WrongType, Compacted, FutureVersion, KeyNotFound, LeaseNotFound,
+        NoBucket, Importing, NoHistory, Protected, NotANumber, WrongType, Compacted, FutureVersion, KeyNotFound, LeaseNotFound,
         TooManyKeys
     ],
-    CreateBucket = Write::CreateBucket { .. } => [BucketExists],
-    CreateWithHistory = Write::CreateWithHistory { .. } => [BucketExists],
+    CreateBucket = Write::CreateBucket { .. } => [Importing, BucketExists],
+    CreateWithHistory = Write::CreateWithHistory { .. } => [Importing, BucketExists],
     DropBucket = Write::DropBucket { .. } => [Protected],
-    RenameBucket = Write::RenameBucket { .. } => [BucketExists, Protected, BadReplay],
-    Protect = Write::Protect { .. } => [],
-    SetLimits = Write::SetLimits(_) => [],
-    Evict = Write::Evict { .. } => [],
-    SetFunctions = Write::SetFunctions { .. } => [],
-    SkipVersions = Write::SkipVersions { .. } => [],
-    SetHistory = Write::SetHistory { .. } => [HistoryWithCollections, HistoryHasLeases],
-    Compact = Write::Compact { .. } => [Compacted, FutureVersion, Restoring],
-    Replay = Write::Replay { .. } => [BadReplay],
-    CreateKeyspace = Write::Keyspace(KeyspaceWrite::Create { .. }) => [],
-    CompactKeyspace = Write::Keyspace(KeyspaceWrite::Compact { .. }) => [Compacted, FutureVersion, Restoring],
-    ImportKeyspace = Write::Keyspace(KeyspaceWrite::Import { .. }) => [BadImportStep],
-    Grant = Write::Keyspace(KeyspaceWrite::Grant { .. }) => [LeaseExists],
-    GrantSession = Write::Keyspace(KeyspaceWrite::GrantSession { .. }) => [LeaseExists],
-    Renew = Write::Keyspace(KeyspaceWrite::Renew { .. }) => [],
-    Revoke = Write::Keyspace(KeyspaceWrite::Revoke { .. }) => [LeaseNotFound],
-    RevokeWithin = Write::Keyspace(KeyspaceWrite::RevokeWithin { .. }) => [LeaseNotFound, LeaseOfOthers],
-    Edits = Write::Edits(_) => [WrongType, CollectionWithHistory],
-    Load = Write::Load { .. } => [WrongType, CollectionWithHistory],
-    LoggedRound = Write::LoggedRound(_) => [WrongType, CollectionWithHistory],
+    RenameBucket = Write::RenameBucket { .. } => [NoBucket, Importing, BucketExists, Protected, BadReplay],
+    Protect = Write::Protect { .. } => [NoBucket],
+    SetLimits = Write::SetLimits(_) => [NoBucket, Importing],
+    Evict = Write::Evict { .. } => [NoBucket, Importing],
+    SetFunctions = Write::SetFunctions { .. } => [NoBucket, Importing],
+    SkipVersions = Write::SkipVersions { .. } => [Importing],
+    SetHistory = Write::SetHistory { .. } => [NoBucket, Importing, HistoryWithCollections, HistoryHasLeases],
+    Compact = Write::Compact { .. } => [NoBucket, Importing, NoHistory, Compacted, FutureVersion, Restoring],
+    Replay = Write::Replay { .. } => [NoBucket, Importing, BadReplay],
+    CreateKeyspace = Write::Keyspace(KeyspaceWrite::Create { .. }) => [Importing, NoHistory],
+    CompactKeyspace = Write::Keyspace(KeyspaceWrite::Compact { .. }) => [
+        NoBucket, Importing, NoHistory, Compacted, FutureVersion, Restoring
+    ],
+    ImportKeyspace = Write::Keyspace(KeyspaceWrite::Import { .. }) => [NoBucket, Importing, NoHistory, BadImportStep],
+    Grant = Write::Keyspace(KeyspaceWrite::Grant { .. }) => [NoBucket, Importing, NoHistory, LeaseExists],
+    GrantSession = Write::Keyspace(KeyspaceWrite::GrantSession { .. }) => [NoBucket, Importing, NoHistory, LeaseExists],
+    Renew = Write::Keyspace(KeyspaceWrite::Renew { .. }) => [NoBucket, Importing, NoHistory],
+    Revoke = Write::Keyspace(KeyspaceWrite::Revoke { .. }) => [NoBucket, Importing, NoHistory, LeaseNotFound],
+    RevokeWithin = Write::Keyspace(KeyspaceWrite::RevokeWithin { .. }) => [
+        NoBucket, Importing, NoHistory, LeaseNotFound, LeaseOfOthers
+    ],
+    Edits = Write::Edits(_) => [NoBucket, Importing, WrongType, CollectionWithHistory],
+    Load = Write::Load { .. } => [NoBucket, Importing, WrongType, CollectionWithHistory],
+    LoggedRound = Write::LoggedRound(_) => [NoBucket, Importing, WrongType, CollectionWithHistory],
     Replicate = Write::Replicate { .. } => [
-        BadImportStep, Protected, WrongType, CollectionWithHistory
+        NoBucket, Importing, BadImportStep, Protected, WrongType, CollectionWithHistory
     ],
     OpenSession = Write::OpenSession => [],
     Join = Write::System(SystemWrite::Join { .. }) => [Conflict],
@@ -71,17 +75,10 @@ kinds! {
 }
 
 const ANY_WRITE: &str = "any write";
-/// The refusals that one rule makes for many kinds.
-const OF_ANY_WRITE: [Why; 8] = [
-    Why::NoBucket,
-    Why::Importing,
-    Why::NoHistory,
-    Why::HistoryFull,
-    Why::SessionExpired,
-    Why::AlreadyAcknowledged,
-    Why::TooManyUnacknowledged,
-    Why::IdReused,
-];
+/// The refusals that do not depend on the kind of a write. drey checks its id before it looks at the write. A leader
+/// refuses the writes for a full history itself, so few reach the log.
+const OF_ANY_WRITE: [Why; 5] =
+    [Why::HistoryFull, Why::SessionExpired, Why::AlreadyAcknowledged, Why::TooManyUnacknowledged, Why::IdReused];
 /// The refusals that are not counted. A leader makes some before it proposes a write, and the others need the real
 /// limits, which the simulator's drills reach.
 const UNCOUNTED: [Why; 5] = [Why::Invalid, Why::OtherGroup, Why::DefaultBucket, Why::TooLarge, Why::TooMany];
@@ -109,20 +106,32 @@ pub fn all_outcomes() -> Vec<String> {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally(BTreeMap<(&'static str, Outcome), u64>);
 
+/// Returns the name of the kind under which an outcome is counted, or None if it is not counted. Fails for an outcome
+/// that the table lacks, so that the table stays complete.
+fn row_of(write: &Write, outcome: Outcome) -> Result<Option<&'static str>, String> {
+    let (kind, refusals) = kind_of(write);
+    match outcome {
+        Outcome::Applied => Ok(Some(kind)),
+        Outcome::Repeated => Ok(Some(ANY_WRITE)),
+        Outcome::Refused(why) if refusals.contains(&why) => Ok(Some(kind)),
+        Outcome::Refused(why) if OF_ANY_WRITE.contains(&why) => Ok(Some(ANY_WRITE)),
+        Outcome::Refused(why) if UNCOUNTED.contains(&why) => Ok(None),
+        Outcome::Refused(_) => Err(format!("the table of outcomes lacks `{}`", name_of(kind, outcome))),
+    }
+}
+
 impl Tally {
-    /// Fails for an outcome that the table lacks, so that the table stays complete.
     pub(super) fn count(&mut self, write: &Write, outcome: Outcome) -> Result<(), String> {
-        let (kind, refusals) = kind_of(write);
-        let kind = match outcome {
-            Outcome::Applied => kind,
-            Outcome::Repeated => ANY_WRITE,
-            Outcome::Refused(why) if refusals.contains(&why) => kind,
-            Outcome::Refused(why) if OF_ANY_WRITE.contains(&why) => ANY_WRITE,
-            Outcome::Refused(why) if UNCOUNTED.contains(&why) => return Ok(()),
-            Outcome::Refused(_) => return Err(format!("the table of outcomes lacks `{}`", name_of(kind, outcome))),
-        };
-        *self.0.entry((kind, outcome)).or_default() += 1;
+        if let Some(kind) = row_of(write, outcome)? {
+            *self.0.entry((kind, outcome)).or_default() += 1;
+        }
         Ok(())
+    }
+
+    /// Returns how often a kind of write has had an outcome. One that is not counted is never wanted.
+    pub(super) fn times(&self, write: &Write, outcome: Outcome) -> u64 {
+        let kind = row_of(write, outcome).ok().flatten();
+        kind.map_or(u64::MAX, |kind| self.0.get(&(kind, outcome)).copied().unwrap_or(0))
     }
 
     /// Adds the counts of another group or run.

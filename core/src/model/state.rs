@@ -190,6 +190,8 @@ pub(crate) struct Keyspace {
     pub is_paused: bool,
     /// No lease ends before this time, so that holders can renew after an election or a pause.
     pub grace_until_ms: Note<u64>,
+    /// After an election, drey may also give this time to leases that are granted later.
+    pub may_wait_until_ms: Note<u64>,
     /// The last term in which a lease was written, or in which the leases got their grace period.
     pub term: Note<Term>,
 }

@@ -4,8 +4,8 @@
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use super::Judge;
 use super::generator::{Dice, Generator};
+use super::{Judge, Tally};
 use crate::archive::unfinished_buckets::unfinished_names;
 use crate::internal::Knob;
 use crate::machine::Machine;
@@ -19,7 +19,7 @@ use crate::placement::SYSTEM_GROUP;
 use crate::storage_jobs::Committed;
 use crate::system::{Founder, SystemWrite};
 use crate::types::{GroupId, LogIndex, Term};
-use crate::wire::format::{FORMAT, FORMAT_WITH_BOUNDS, FORMAT_WITH_BUFFERS};
+use crate::wire::format::{FORMAT, FORMAT_WITH_BOUNDS, FORMAT_WITH_BUFFERS, FORMAT_WITH_FORKS};
 
 /// The limits that change what an entry does or stores, with values that a short log reaches.
 const KNOBS: [(Knob, usize); 13] = [
@@ -61,7 +61,7 @@ impl Log {
         Log {
             judge: Judge::new(group, 1, &[Founder::numbered(1), Founder::numbered(2)]),
             names: all.into_iter().filter(|_| dice.one_in(3)).chain([name]).collect(),
-            format: dice.pick(&[FORMAT_WITH_BUFFERS, FORMAT_WITH_BOUNDS, FORMAT, FORMAT, FORMAT, FORMAT]),
+            format: dice.pick(&[FORMAT_WITH_BUFFERS, FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS, FORMAT, FORMAT, FORMAT]),
             term: Term(2),
             epoch: 0,
             stamp: Stamp { clock_ms: 1_000_000, ..Stamp::default() },
@@ -93,8 +93,11 @@ impl Log {
         }
         entry = if dice.one_in(40) { entry.ending_outage() } else { entry };
         entry = if dice.one_in(10) { entry.fenced() } else { entry };
-        let mut commands =
-            dice.several(0, dice.pick(&[1, 2, 4]), || self.judge.draw_write(dice.below(u64::MAX), &self.names));
+        let draw = || match dice.one_in(16) {
+            true => self.judge.draw_rare_write(dice.below(u64::MAX), &self.names, &mut Tally::default()),
+            false => self.judge.draw_write(dice.below(u64::MAX), &self.names),
+        };
+        let mut commands = dice.several(0, dice.pick(&[1, 2, 4]), draw);
         commands.retain(|command| command.format() <= self.format);
         self.story.push((self.stamp.clock_ms, commands.clone()));
         for command in commands {
@@ -105,7 +108,8 @@ impl Log {
                 entry.push_with_receipts(&command, &receipts);
             }
         }
-        self.append(entry)
+        self.append(entry)?;
+        if dice.one_in(6) { self.judge.examine_bucket(seed) } else { Ok(()) }
     }
 
     /// Makes some writes those of a round.

@@ -65,7 +65,7 @@ pub enum Relation {
 pub enum Operand {
     /// The version of its last write.
     Version(Version),
-    /// Its value.
+    /// Its value. No such comparison holds for a missing key or for a collection.
     Value(Bytes),
     /// [`KeyValue::created`]. The bucket must have history.
     Created(Version),

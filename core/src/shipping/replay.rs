@@ -193,7 +193,7 @@ impl<S: Store> Replay<S> {
         Ok(end.into_iter().try_for_each(write))
     }
 
-    fn read(&mut self, read: ReadOp) -> Result<Reply, StoreError> {
+    pub(crate) fn read(&mut self, read: ReadOp) -> Result<Reply, StoreError> {
         let (reads, clock_ms) = (vec![(Ticket(0), read)], self.machine().clock_ms());
         match self.perform(StorageJob::Read { group: self.group, reads, now_ms: 0, clock_ms })? {
             StorageDone::Read { mut results, .. } if results.len() == 1 => {

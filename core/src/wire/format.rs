@@ -20,6 +20,7 @@
 //! | 16 | buffers in the pages of collections |
 //! | 17 | each entry has the cluster's format; bounds on what a write stores and returns; tenants of sessions; entries that end an outage; a flag in replies for values that begin like a collection; functions of buckets; fields that expire; patches of bitmaps; the present [limits](crate::limits), with writes in pieces and messages in fragments; links between rounds; replaced values by version |
 //! | 18 | the interval, the forks and the verifications of continuous backups; protections that also refuse to delete nearly all keys; the limits of forwarded reads; the importing state; copies that another leader continues; separated values in the engine `lsm`; operations on collections; users, roles and grants for keys; changed limits and evictions; the flags, sessions and guarded operations of Consul's API |
+//! | 19 | corrected results of writes, which the module `corrections` lists |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not
@@ -32,7 +33,7 @@
 //! do not support it.
 
 /// The newest format that this version supports.
-pub const FORMAT: u16 = 18;
+pub const FORMAT: u16 = 19;
 /// The oldest format that this version supports.
 pub const FORMAT_OLDEST: u16 = 2;
 /// The first format that a cluster can be raised to. All versions read what was written before.
@@ -70,3 +71,17 @@ pub const FORMAT_WITH_BOUNDS: u16 = 17;
 pub const FORMAT_WITH_FORKS: u16 = 18;
 /// The highest possible format: an entry stores its own in one byte.
 pub const FORMAT_MAX: u16 = u8::MAX as u16;
+
+/// The first format of each corrected result. Entries of earlier formats keep the wrong one, so that all replicas and
+/// all restores apply them alike.
+#[doc(hidden)]
+pub mod corrections {
+    /// A put of Consul's API takes a key off its lease of etcd's API, as the put of any other protocol does.
+    pub const CONSUL_PUT_LEAVES_LEASE: u16 = 19;
+    /// The leases and sessions of a restored bucket get their whole TTL when the restore ends, and not when it begins.
+    pub const RESTORED_LEASES_RESTART: u16 = 19;
+    /// An idempotency key does not keep a refusal for a quota, so that a retry succeeds once there is room.
+    pub const QUOTA_REFUSAL_NOT_KEPT: u16 = 19;
+    /// No comparison with a value holds for a collection.
+    pub const COLLECTION_HAS_NO_VALUE: u16 = 19;
+}

@@ -15,12 +15,15 @@ use crate::name::{BucketName, KeyRange};
 use crate::operation::keyspace::{Query, Refusal};
 use crate::operation::{Operand, Relation, TransactionOp};
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 /// A bucket before a write.
 pub(in crate::machine) struct Grounds<'a> {
     pub name: &'a BucketName,
     pub state: State<'a>,
     pub past: Option<&'a Past<'a>>,
+    /// The format of the entry, or the newest one for a read.
+    pub format: u16,
 }
 
 /// The operations that the comparisons have chosen.
@@ -123,7 +126,8 @@ impl Grounds<'_> {
         let order = Order { reverse: false, keys_only: !matches!(operand, Operand::Value(_)) };
         let mut holds = relates(None, relation, operand);
         visit_keys(self.state, range, order, &mut effort.read_bytes, &mut |_, record| {
-            holds = relates(Some(&record), relation, operand);
+            let lacks_value = record.header.is_head && self.format >= corrections::COLLECTION_HAS_NO_VALUE;
+            holds = relates(Some(&record), relation, operand) && !(lacks_value && matches!(operand, Operand::Value(_)));
             Ok(holds)
         })?;
         Ok(holds)

@@ -11,6 +11,7 @@ use crate::mutation::ExtraMutation;
 use crate::name::{BucketName, Key};
 use crate::operation::keyspace::locks::{Action, Attributes, Behavior, GuardedOp, Locking, Unmet};
 use crate::operation::{KeyValue, TransactionResult};
+use crate::wire::format::corrections;
 
 /// The state that an operation gives its key.
 #[derive(PartialEq, Eq)]
@@ -77,6 +78,9 @@ impl Applier<'_> {
             }
             (&Action::Put { ref value, flags, locking }, _) => {
                 let (lease, lock_index, lock) = match locking {
+                    Locking::Keep if old.lock.is_none() && self.format >= corrections::CONSUL_PUT_LEAVES_LEASE => {
+                        (0, 0, None)
+                    }
                     Locking::Keep => (holder, 0, old.lock),
                     Locking::Release => (0, old.lock_index, None),
                     Locking::Acquire(id) => match self.check_lock(target.name, key, holder, id)? {

@@ -129,7 +129,8 @@ impl Applier<'_> {
         if matches!(write, Conditional::Txn { .. }) && self.has_bounds() {
             effort.compared_bytes_left = Some(COMPARED_BYTES_MAX);
         }
-        Grounds { name: target.name, state: self.current(target), past: past.as_ref() }.decide(write, effort)
+        Grounds { name: target.name, state: self.current(target), past: past.as_ref(), format: self.format }
+            .decide(write, effort)
     }
 
     /// Refuses operations before any is applied. Returns whether one can still be refused later.

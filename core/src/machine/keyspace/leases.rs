@@ -21,6 +21,7 @@ use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::keyspace::{Lease, Refusal};
 use crate::store::StoreError;
+use crate::wire::format::corrections;
 
 impl History {
     /// Returns when a lease may be due.
@@ -170,6 +171,15 @@ impl Applier<'_> {
         if let Some(keyspace) = &mut self.history_mut(name).keyspace.0 {
             keyspace.paused_until_ms = until_ms;
         }
+    }
+
+    /// Nobody could renew a restored lease while its bucket had another name. So it gets its whole time again.
+    pub(in crate::machine) fn resume_restored_leases(&mut self, name: &BucketName) {
+        let is_paused = self.history_mut(name).keyspace.0.is_some_and(|keyspace| keyspace.paused_until_ms == u64::MAX);
+        if is_paused && self.format >= corrections::RESTORED_LEASES_RESTART {
+            self.keyspace_mut(name).restarted_ms = Trailing(Some(self.machine.clock_ms()));
+        }
+        self.resume_leases(name);
     }
 
     /// Gives each lease its whole time again, except those that an import or a restore has paused.

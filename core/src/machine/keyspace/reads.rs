@@ -16,6 +16,7 @@ use crate::operation::typed::Reply;
 use crate::operation::{Branch, TransactionOp, TransactionResult};
 use crate::store::{MemoryStore, Read, StoreError};
 use crate::types::Version;
+use crate::wire::format::FORMAT;
 
 /// The limits of one read. With the largest value on top, its reply is still within that of a call.
 const PAGE: Allowance = Allowance { reply_bytes: 700 << 10, cost: 16 << 20 };
@@ -64,7 +65,8 @@ impl Past<'_> {
             KeyspaceRead::Query(query) => Outcome::Found(self.query(query, Some(counts), &mut left)?),
             KeyspaceRead::Transaction(transaction) => {
                 transaction::validate(transaction, true)?;
-                let grounds = Grounds { name, state: self.state(self.history.version()), past: Some(self) };
+                let grounds =
+                    Grounds { name, state: self.state(self.history.version()), past: Some(self), format: FORMAT };
                 let path = grounds.decide(Conditional::Transaction(transaction), &mut Effort::default())?;
                 Outcome::Branch(self.read_branch(path, counts, &mut left)?)
             }

@@ -102,7 +102,7 @@ impl Applier<'_> {
                 history.named_since = version.next();
             }
             self.attach_history(to, history);
-            self.resume_leases(to);
+            self.resume_restored_leases(to);
         }
         if let Some(replaced) = replaced.filter(|_| !is_on(Mutation::ReplacedBucketStays)) {
             self.leave_to_purge(replaced.data_version());

@@ -106,6 +106,10 @@ impl Generator<'_> {
         self.dice.several(1, 2, part).into()
     }
 
+    pub(super) fn part_after_gap(&self) -> Parts {
+        vec![Part { position: 1_000, ..Part::new(self.key(), Kind::List, self.elements(Kind::List)) }].into()
+    }
+
     fn logged_round(&self) -> LoggedRound {
         let mut round = LoggedRound::default();
         let mut ids = self.dice.maybe(|| self.session_id());
@@ -136,7 +140,10 @@ impl Generator<'_> {
     pub(super) fn edits(&self) -> Edits {
         let key = self.key();
         let found = self.collection(&key);
-        let compare = found.iter().map(|(_, version)| Expected { key: key.clone(), version: *version }).collect();
+        let compare = found
+            .iter()
+            .map(|(_, version)| Expected { key: key.clone(), version: Version(self.about(version.0)) })
+            .collect();
         let mut steps = Vec::new();
         if self.dice.one_in(8) {
             steps.push(Step::Op(self.simple_op()));

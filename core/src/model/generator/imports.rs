@@ -2,7 +2,7 @@
 
 use super::Generator;
 use crate::internal::Write;
-use crate::operation::keyspace::{ImportStep, ImportedChange, KeyspaceWrite, Lease};
+use crate::operation::keyspace::{FIRST_VERSION, ImportStep, ImportedChange, KeyspaceWrite, Lease};
 use crate::operation::replication::{ReplicationStep, Token, staged_name};
 use crate::operation::{Entry, KeyValue};
 use crate::types::Version;
@@ -26,7 +26,8 @@ impl Generator<'_> {
                     adopts_keys: !self.dice.one_in(4),
                 }
             }
-            1 | 2 => ReplicationStep::End,
+            1 => ReplicationStep::End,
+            2 => ReplicationStep::Load { copy, parts: self.part_after_gap() },
             3 => ReplicationStep::Heartbeat,
             4 => ReplicationStep::Stage { copy: new_copy() },
             5 | 6 if staged.is_none() && !self.dice.one_in(4) => ReplicationStep::Stage { copy: new_copy() },
@@ -71,7 +72,8 @@ impl Generator<'_> {
                 number % 3,
             )
         };
-        self.dice.several(0, 3, || copied(self.key().as_bytes().clone()))
+        // The first revision of etcd has no keys.
+        self.dice.several(0, if version > FIRST_VERSION { 3 } else { 0 }, || copied(self.key().as_bytes().clone()))
     }
 
     fn imported_changes(&self) -> Vec<ImportedChange> {

@@ -3,12 +3,14 @@
 use bytes::Bytes;
 
 use super::Generator;
+use crate::collection::{Kind, Summary};
 use crate::internal::Write;
 use crate::machine::CARRIED_TTL;
 use crate::machine::eviction::mark_default_ttls;
 use crate::name::{Key, KeyRange};
 use crate::operation::{BatchOp, Condition};
 use crate::types::Version;
+use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// Some keys begin with others, and one needs an escape in a history.
 const KEYS: [&str; 6] = ["a", "a\0", "ab", "b", "c", "z"];
@@ -16,7 +18,7 @@ const KEYS: [&str; 6] = ["a", "a\0", "ab", "b", "c", "z"];
 const MANY_KEYS: u64 = 130;
 
 impl Generator<'_> {
-    pub(super) fn key(&self) -> Key {
+    pub(in crate::model) fn key(&self) -> Key {
         Key::unchecked(self.dice.pick(&KEYS).into())
     }
 
@@ -24,6 +26,10 @@ impl Generator<'_> {
         match self.dice.below(12) {
             0 => vec![b'v'; 1 + self.dice.below(400) as usize].into(),
             1 => i64::MAX.to_string().into(),
+            // A value may look like the summary of a collection.
+            2 if self.dice.one_in(3) && self.judge.model.format >= FORMAT_WITH_BOUNDS => {
+                Summary::new(Kind::List, 1, 1).to_value()
+            }
             _ => self.dice.pick(&["", "1", "1", "-7", "07", "x", "y"]).into(),
         }
     }
@@ -36,7 +42,7 @@ impl Generator<'_> {
         self.dice.maybe(|| if self.dice.one_in(100) { 0 } else { self.duration_ms() })
     }
 
-    pub(super) fn range(&self) -> KeyRange {
+    pub(in crate::model) fn range(&self) -> KeyRange {
         let [one, other] = [self.key(), self.key()].map(|key| key.as_bytes().clone());
         match self.dice.below(8) {
             0 | 1 => KeyRange::default(),
@@ -93,6 +99,12 @@ impl Generator<'_> {
         }
     }
 
+    pub(super) fn new_ttl(&self) -> Write {
+        let present = self.dice.pick_any(self.bucket().into_iter().flat_map(|bucket| bucket.keys.keys()));
+        let key = present.map_or_else(|| self.key(), |key| Key::unchecked(key.clone()));
+        Write::Expire { key, ttl_ms: self.ttl_ms(), condition: None }
+    }
+
     fn many_keys(&self) -> Write {
         let ttl_ms = self.ttl_ms();
         let put = |number| BatchOp::Put { key: Key::unchecked(format!("b{number}").into()), value: "1".into(), ttl_ms };
@@ -118,7 +130,7 @@ impl Generator<'_> {
     /// An increment is often refused, which must take back the operations before it.
     pub(super) fn op(&self) -> BatchOp {
         let key =
-            self.dice.pick_any(self.collection_keys()).filter(|_| self.dice.one_in(3)).unwrap_or_else(|| self.key());
+            self.dice.pick_any(self.collection_keys()).filter(|_| self.dice.one_in(2)).unwrap_or_else(|| self.key());
         match self.dice.below(12) {
             0 => BatchOp::Get { key },
             1 => BatchOp::Append { key, value: self.value() },

@@ -9,7 +9,7 @@ use crate::types::Version;
 
 impl Generator<'_> {
     /// Draws a lease that the bucket has, or one of a few ids that it may have had.
-    pub(super) fn lease(&self) -> u64 {
+    pub(in crate::model) fn lease(&self) -> u64 {
         let leases = self.judge.model.keyspace(&self.name).into_iter().flat_map(|keyspace| keyspace.leases.keys());
         self.dice.pick_any(leases.copied()).filter(|_| !self.dice.one_in(8)).unwrap_or_else(|| self.lease_id())
     }
@@ -32,7 +32,10 @@ impl Generator<'_> {
             3..=5 => KeyspaceWrite::GrantSession { session: self.session(self.lease_id()), ttl_ms },
             6 => KeyspaceWrite::Renew { ids: self.dice.several(1, 3, || self.lease()) },
             7 => KeyspaceWrite::Revoke { id: self.lease() },
-            8 => KeyspaceWrite::RevokeWithin { id: self.lease(), keys: [self.range()].into_iter().collect() },
+            8 => KeyspaceWrite::RevokeWithin {
+                id: self.lease(),
+                keys: self.dice.several(1, 2, || self.range()).into_iter().collect(),
+            },
             9..=14 => {
                 self.of_keyspace(Transaction::new(Vec::new(), self.dice.several(1, 3, || self.guarded()), Vec::new()))
             }
@@ -85,7 +88,7 @@ impl Generator<'_> {
         Comparison::Range { range: self.range(), relation, operand }
     }
 
-    fn range_read(&self) -> RangeRead {
+    pub(in crate::model) fn range_read(&self) -> RangeRead {
         RangeRead {
             range: self.range(),
             limit: self.dice.below(4),
@@ -95,7 +98,7 @@ impl Generator<'_> {
         }
     }
 
-    fn query(&self) -> Query {
+    pub(in crate::model) fn query(&self) -> Query {
         let versions = || match self.dice.below(6) {
             0 => self.version()..=Version(u64::MAX),
             1 => Version(0)..=self.version(),

@@ -13,7 +13,10 @@ mod keyspaces;
 mod replay;
 
 use super::Judge;
+use super::refusal::Why;
+use super::rules::Outcome;
 use super::state::{Bucket, History};
+use crate::archive::unfinished_names;
 use crate::internal::{Command, Write};
 use crate::limits::SESSION_REPLIES_MAX;
 use crate::name::BucketName;
@@ -24,6 +27,8 @@ pub(super) use dice::Dice;
 
 /// The sessions that the generator keeps open.
 const SESSIONS: usize = 4;
+/// The place of a name that no write uses among the temporary names of a bucket.
+const MISSING_COPY: usize = 2;
 
 pub(super) struct Generator<'a> {
     judge: &'a Judge,
@@ -54,7 +59,7 @@ impl<'a> Generator<'a> {
     }
 
     /// Draws a version around the latest ones of the bucket.
-    fn version(&self) -> Version {
+    pub(super) fn version(&self) -> Version {
         Version(
             (self.judge.model.version_of(&self.name).0 + 1).saturating_sub(self.dice.pick(&[0, 1, 1, 2, 3, 5, 9, 30])),
         )
@@ -70,6 +75,24 @@ impl<'a> Generator<'a> {
             _ => None,
         };
         Command { bucket: self.name.clone(), id, write: self.write() }
+    }
+
+    /// Also draws the writes that do not fit their bucket, or whose bucket does not exist.
+    pub(super) fn unusual_command(&self) -> Command {
+        if self.judge.model.group == SYSTEM_GROUP || self.dice.one_in(2) {
+            return self.command();
+        }
+        let command = Command { bucket: self.name.clone(), id: None, write: self.any_write() };
+        let missing = unfinished_names(&self.name, self.judge.model.groups).nth(MISSING_COPY);
+        match missing.map(|bucket| Command { bucket, ..command.clone() }) {
+            // No write may create that bucket.
+            Some(astray)
+                if self.dice.one_in(3) && self.judge.model.foresee(&astray) == Outcome::Refused(Why::NoBucket) =>
+            {
+                astray
+            }
+            _ => command,
+        }
     }
 
     /// Prefers the writes that take the bucket further from its present state.
@@ -88,9 +111,15 @@ impl<'a> Generator<'a> {
                 self.compaction()
             }
             Some(history) if history.replaying.is_some() => self.replay(),
+            // A new TTL adds nothing to a bucket, so it passes the leader even if the history is full.
+            Some(_) if bucket.max_bytes.is_some() && self.dice.one_in(4) => self.new_ttl(),
             Some(_) if self.dice.one_in(3) => self.key_write(),
             Some(_) => self.keyspace_write(),
             None if bucket.keys.is_empty() && self.dice.one_in(4) => self.replay(),
+            None if self.collection_keys().next().is_some() && self.dice.one_in(8) => {
+                Write::Transaction(self.transaction(false, 0))
+            }
+            None if self.dice.one_in(16) => self.import_from_redis(),
             None if self.dice.one_in(2) => self.collection_write(),
             None => self.key_write(),
         }

@@ -13,7 +13,7 @@ use crate::name::{BucketName, KeyRange};
 use crate::operation::BucketInfo;
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::types::Version;
-use crate::wire::format::FORMAT_WITH_FORKS;
+use crate::wire::format::{FORMAT_WITH_FORKS, corrections};
 
 impl Bucket {
     pub(super) fn bytes_with_history(&self) -> u64 {
@@ -147,6 +147,10 @@ impl Model {
             bucket = self.as_default(bucket, default);
         }
         self.state.buckets.insert(to.clone(), bucket);
+        // Nobody could renew a restored lease while its bucket had another name.
+        if self.keyspace(to).is_some_and(|it| it.is_paused) && self.format >= corrections::RESTORED_LEASES_RESTART {
+            self.restart_leases_of(to);
+        }
         self.resume_leases(to);
         self.announce(name, None, ChangeKind::Drop, version);
         self.announce(to, None, ChangeKind::Drop, version);

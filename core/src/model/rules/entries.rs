@@ -12,9 +12,10 @@ use crate::model::refusal::Why;
 use crate::model::state::Answer;
 use crate::operation::HistoryInfo;
 use crate::operation::keyspace::KeyspaceWrite;
+use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// No limit on sizes is lower than this, except those of a logged round.
-const LARGE_BYTES: usize = 256 << 10;
+pub(super) const LARGE_BYTES: usize = 256 << 10;
 const LARGE_ROUND_BYTES: usize = operation::POPPED_BYTES_MAX;
 
 /// What has become of a command, for the statistics of a run.
@@ -40,10 +41,7 @@ impl Model {
             self.state.clock_ms = entry.stamp.clock_ms;
             self.walls_ahead_ms = entry.stamp.walls_ahead_ms;
         }
-        if entry.term != self.term {
-            self.term = entry.term;
-            self.term_began_ms = self.state.clock_ms;
-        }
+        self.term = entry.term;
         self.pause_leases_after_election();
         if entry.ends_outage {
             self.restart_leases();
@@ -54,6 +52,7 @@ impl Model {
         self.insist(entry.commands.len() == answers.len(), || "each command has one reply".to_owned());
         let mut outcomes = Vec::new();
         for (command, answer) in entry.commands.iter().zip(answers) {
+            self.note_user_names();
             match command {
                 Some((command, receipts)) => outcomes.push(self.round(command, receipts, answer)),
                 None => _ = self.expect_refusal(Why::Invalid, answer),
@@ -65,6 +64,20 @@ impl Model {
         let unexpected = std::mem::take(&mut self.choices);
         self.insist(unexpected.is_empty(), || format!("nothing calls for {unexpected:?}"));
         outcomes
+    }
+
+    /// A certificate with the name of a revoked user must never count as that of a node.
+    fn note_user_names(&mut self) {
+        let cluster = self.state.cluster.as_ref().filter(|it| it.is_enforced && it.format >= FORMAT_WITH_BOUNDS);
+        self.user_names.extend(cluster.into_iter().flat_map(|it| it.users()).map(|user| user.name.clone()));
+    }
+
+    /// Returns what a write would probably lead to. The model lacks drey's choices for it.
+    pub(crate) fn foresee(&self, command: &Command) -> Outcome {
+        if command.validate().is_err() {
+            return Outcome::Refused(Why::Invalid);
+        }
+        self.clone().write(command, &Ok(Reply::Done)).map_or_else(Outcome::Refused, |_| Outcome::Applied)
     }
 
     /// After a recovery, versions continue above all that the lost members can have used.

@@ -64,7 +64,7 @@ impl History {
     }
 
     /// The clients of a keyspace see nothing before their own last compaction.
-    pub(super) fn check_visible(&self, version: Version) -> Result<(), Why> {
+    pub(crate) fn check_visible(&self, version: Version) -> Result<(), Why> {
         self.check_readable(version)?;
         require(self.keyspace.as_ref().is_none_or(|keyspace| version >= keyspace.compacted), Why::Compacted)
     }

@@ -9,7 +9,9 @@ use imbl::OrdMap;
 use super::{Model, Outcome};
 use crate::error::Error;
 use crate::internal::{Command, Reply, Write};
-use crate::limits::{IDEMPOTENCY_KEY_MS_MAX, IDEMPOTENCY_KEYS_MAX, SESSION_REPLIES_MAX, SESSIONS_PER_GROUP_MAX};
+use crate::limits::{
+    ERROR_TEXT_BYTES_MAX, IDEMPOTENCY_KEY_MS_MAX, IDEMPOTENCY_KEYS_MAX, SESSION_REPLIES_MAX, SESSIONS_PER_GROUP_MAX,
+};
 use crate::machine::choices::Choice;
 use crate::machine::rounds::links::{OF_PREDECESSOR, ROUNDS_KEPT};
 use crate::machine::rounds::receipts::Receipts;
@@ -17,6 +19,7 @@ use crate::model::refusal::{Why, require};
 use crate::model::state::{Answer, KeyedReply, Note, Session};
 use crate::operation::{Condition, OpResult, Owner, WriteId};
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 /// drey may replace a kept reply of this size by an error, to make room.
 const LARGE_REPLY_BYTES: usize = 1 << 10;
@@ -90,7 +93,10 @@ impl Model {
     fn expect_repetition(&mut self, first: &Answer, answer: &Answer) -> Outcome {
         let is_lost = [Err(Error::reply_lost()), Err(Error::SessionExpired)].contains(answer);
         let may_be_lost = || self.has_seen_much_data() && format!("{first:?}").len() >= LARGE_REPLY_BYTES;
-        let agrees = first == answer || (is_lost && may_be_lost());
+        // The kept text of an error may be cut short.
+        let is_cut = matches!((first, answer), (Err(whole), Err(cut))
+            if whole.code() == cut.code() && cut.to_string().len() > ERROR_TEXT_BYTES_MAX / 2 && whole.to_string().starts_with(&cut.to_string()));
+        let agrees = first == answer || is_cut || (is_lost && may_be_lost());
         self.insist(agrees, || format!("a repeated write has the reply {answer:?} instead of {first:?}"));
         Outcome::Repeated
     }
@@ -192,7 +198,10 @@ impl Model {
             None => {}
         }
         let outcome = self.write_and_compare(command, answer);
-        if is_final(answer) {
+        // Someone may make room in a bucket, and then repeat the request.
+        let may_succeed_later =
+            matches!(answer, Err(Error::QuotaExceeded(_))) && self.format >= corrections::QUOTA_REFUSAL_NOT_KEPT;
+        if is_final(answer) && !may_succeed_later {
             self.keyed_replies
                 .insert(number, KeyedReply { request: id.sequence, made_ms: now_ms, answer: answer.clone() });
         }

@@ -182,7 +182,11 @@ impl Model {
         let old = self.bucket(name).ok().cloned();
         if let Some(old) = &old {
             let has_leases = self.keyspace(name).is_some_and(|keyspace| !keyspace.leases.is_empty());
-            let is_unused = old.keys.is_empty() && !has_leases && old.history.iter().all(|it| it.changes.is_empty());
+            // Changes count from the end of their entry.
+            let has_past = old.history.as_ref().is_some_and(|history| {
+                history.changes.len() > self.events.iter().filter(|event| event.history == Some(history.id)).count()
+            });
+            let is_unused = old.keys.is_empty() && !has_leases && !has_past;
             fits(is_unused || self.import_of_keyspace(name).is_some())?;
             fits(old.history.as_ref().is_none_or(|history| history.version <= version))?;
             self.drop_bucket(name, None)?;

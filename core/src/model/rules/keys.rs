@@ -8,14 +8,15 @@ use bytes::Bytes;
 use imbl::OrdMap;
 
 use super::Model;
+use super::entries::LARGE_BYTES;
 use crate::archive::unfinished_buckets::is_unfinished;
 use crate::internal::{Content as Shown, Entry, Reply};
 use crate::knobs::Knob;
 use crate::limits::{DELETE_STEP_KEYS_MAX, EMPTYINGS_KEPT_MAX};
 use crate::model::refusal::{Why, require};
-use crate::model::state::{Bucket, ChangeKind, Content, Event, Note, Value};
+use crate::model::state::{Answer, Bucket, ChangeKind, Content, Event, Note, Value};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::keyspace::locks::Attributes;
+use crate::operation::keyspace::locks::{Attributes, Behavior};
 use crate::operation::{Condition, KeyValue};
 use crate::types::Version;
 
@@ -142,6 +143,16 @@ impl Model {
             ttl_ms: value.expiry_ms.map(|expiry_ms| expiry_ms.saturating_sub(self.state.clock_ms).max(1)),
             content: if value.plain().is_some() { Shown::Value } else { Shown::Collection },
         }
+    }
+
+    /// A read shows the time of a lease as the TTL of a key that will end with it.
+    pub(crate) fn entry_for_reads(&self, name: &BucketName, key: &Bytes, value: &Value) -> Entry {
+        let ends_with_lease = value.lease != 0 && value.attributes.lock != Some(Behavior::Release);
+        if !ends_with_lease {
+            return self.entry(key, value);
+        }
+        let lease = self.keyspace(name).and_then(|keyspace| keyspace.leases.get(&value.lease));
+        self.entry(key, &Value { expiry_ms: Some(lease.map_or(0, |lease| lease.expiry_ms)), ..value.clone() })
     }
 
     pub(super) fn key_value(&self, key: &Bytes, value: &Value) -> KeyValue {
@@ -327,6 +338,7 @@ impl Model {
         range: &KeyRange,
         return_keys: bool,
         in_steps: bool,
+        answer: &Answer,
     ) -> Result<Reply, Why> {
         let version = self.next_version(name);
         let bucket = self.bucket(name)?;
@@ -341,7 +353,16 @@ impl Model {
             }
             return Ok(Reply::DeleteRange { deleted, keys: Vec::new(), more: false, version: self.version_of(name) });
         }
-        let keys_max = if in_steps { DELETE_STEP_KEYS_MAX } else { usize::MAX };
+        let keys_max = match answer {
+            _ if !in_steps => usize::MAX,
+            // A step may end earlier if its values are large.
+            Ok(Reply::DeleteRange { deleted: Some(count @ 1..), more: true, .. })
+                if bucket.bytes_with_history() >= LARGE_BYTES as u64 && (*count as usize) < DELETE_STEP_KEYS_MAX =>
+            {
+                *count as usize
+            }
+            _ => DELETE_STEP_KEYS_MAX,
+        };
         let more = within(&bucket.keys, range).nth(keys_max).is_some();
         let keys = self.remove_range(name, range, keys_max, version)?;
         let deleted = Some(keys.len() as u64);

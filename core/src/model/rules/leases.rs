@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::Model;
 use super::keys::{Expiry, Ties};
-use crate::limits::{LEASE_GRACE_MS, LEASES_MAX};
+use crate::knobs::Knob;
+use crate::limits::{LEASE_GRACE_MS, LEASES_MAX, REMOVED_KEYS_MAX};
 use crate::machine::choices::Choice;
 use crate::model::refusal::{Why, require};
 use crate::model::state::{ChangeKind, Content, Keyspace, Lease, Note, Value};
@@ -15,13 +16,14 @@ use crate::operation::keyspace::locks::{
 };
 use crate::operation::keyspace::{self, Outcome};
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 /// A holder can release its lock with a value of this size even if the history is full.
 const RELEASED_BYTES_MAX: usize = 4 << 10;
 
 impl Keyspace {
     /// Returns a number that rises whenever a lease begins or ends.
-    fn session_index(&self) -> u64 {
+    pub(crate) fn session_index(&self) -> u64 {
         2 * self.granted - self.leases.len() as u64 + 1
     }
 }
@@ -143,7 +145,10 @@ impl Model {
         let is_gone = matches!(kept, Some(Choice::LeaseEnded));
         if !is_gone {
             let count = keys.iter().position(|key| matches!(&kept, Some(Choice::LeaseKeeps(first)) if first == key));
-            self.insist(count > Some(0), || format!("lease {id} with {keys:?} neither ends nor shrinks: {kept:?}"));
+            let may_stop = count >= Some(Knob::RemovedKeys.or(REMOVED_KEYS_MAX)) || self.has_seen_much_data();
+            self.insist(count > Some(0) && may_stop, || {
+                format!("lease {id} with {keys:?} neither ends nor shrinks: {kept:?}")
+            });
             keys.truncate(count.unwrap_or(0));
         }
 
@@ -191,21 +196,28 @@ impl Model {
     /// Nobody could renew a lease while the group had no leader. Paused leases get this time after their pause.
     pub(super) fn pause_leases_after_election(&mut self) {
         let term = self.term;
-        for name in self.keyspaces_with_running_leases() {
-            if self.keyspace_mut(&name).is_ok_and(|keyspace| std::mem::replace(&mut keyspace.term.0, term) != term) {
-                self.resume_leases(&name);
+        let until_ms = self.state.clock_ms + LEASE_GRACE_MS;
+        for name in self.names() {
+            let Ok(Some(keyspace)) = self.history_mut(&name).map(|history| history.keyspace.as_mut()) else { continue };
+            if !keyspace.is_paused && std::mem::replace(&mut keyspace.term.0, term) != term {
+                keyspace.may_wait_until_ms = Note(until_ms);
+                if !keyspace.leases.is_empty() {
+                    keyspace.grace_until_ms = Note(until_ms);
+                }
             }
         }
     }
 
     /// After an outage, each lease lasts at least its whole time.
     pub(super) fn restart_leases(&mut self) {
+        self.keyspaces_with_running_leases().iter().for_each(|name| self.restart_leases_of(name));
+    }
+
+    pub(super) fn restart_leases_of(&mut self, name: &BucketName) {
         let now_ms = self.state.clock_ms;
-        for name in self.keyspaces_with_running_leases() {
-            let Ok(Keyspace { leases, .. }) = self.keyspace_mut(&name) else { continue };
-            let restart = |lease: Lease| Lease { expiry_ms: lease.expiry_ms.max(now_ms + lease.ttl_ms), ..lease };
-            *leases = leases.clone().into_iter().map(|(id, lease)| (id, restart(lease))).collect();
-        }
+        let Ok(Keyspace { leases, .. }) = self.keyspace_mut(name) else { return };
+        let restart = |lease: Lease| Lease { expiry_ms: lease.expiry_ms.max(now_ms + lease.ttl_ms), ..lease };
+        *leases = leases.clone().into_iter().map(|(id, lease)| (id, restart(lease))).collect();
     }
 
     /// Applies an operation of Consul's API. Returns the key afterwards, and why the operation has failed.
@@ -251,8 +263,11 @@ impl Model {
             }
             (&Action::SetFlags(flags), Some(old)) => (old.shown(), holder, Attributes { flags, ..before }),
             (&Action::Put { ref value, flags, locking }, _) => match locking {
-                // As in Consul, a plain put resets the count of the lock's holders.
-                Locking::Keep => (value.clone(), holder, Attributes { flags, lock_index: 0, ..before }),
+                // As in Consul, a plain put leaves a lock to its holder, and resets the count of its holders.
+                Locking::Keep => {
+                    let is_tied = before.lock.is_some() || self.format < corrections::CONSUL_PUT_LEAVES_LEASE;
+                    (value.clone(), if is_tied { holder } else { 0 }, Attributes { flags, lock_index: 0, ..before })
+                }
                 Locking::Release => (value.clone(), 0, Attributes { flags, lock: None, ..before }),
                 Locking::Acquire(id) => {
                     let delay = self.keyspace(name).and_then(|keyspace| keyspace.lock_delays.get(key));

@@ -18,6 +18,7 @@ mod tables;
 mod transactions;
 mod writes;
 
+use bytes::Bytes;
 use imbl::{OrdMap, OrdSet, Vector};
 
 use super::refusal::Why;
@@ -39,11 +40,12 @@ pub(crate) struct Model {
     pub epoch: u64,
     /// How far wall clocks are ahead of the group's clock.
     pub walls_ahead_ms: i64,
-    /// The term of the last entry with a stamp, and the time of the first such entry of that term.
+    /// The term of the last entry with a stamp.
     pub term: Term,
-    term_began_ms: u64,
     /// The names of the keyspaces that were dropped, renamed or turned into plain buckets.
     former_keyspaces: OrdSet<BucketName>,
+    /// The names of all users since drey remembers revoked ones.
+    pub user_names: OrdSet<String>,
     keyed_replies: OrdMap<u64, KeyedReply>,
     rounds: Rounds,
     /// The size of all entries so far. Until that is large, no limit on sizes can be reached.
@@ -87,8 +89,8 @@ impl Model {
             epoch: 0,
             walls_ahead_ms: 0,
             term: Term(0),
-            term_began_ms: 0,
             former_keyspaces: OrdSet::new(),
+            user_names: OrdSet::new(),
             keyed_replies: OrdMap::new(),
             rounds: Rounds::new(),
             logged_bytes: 0,
@@ -107,6 +109,19 @@ impl Model {
 
     fn bucket_mut(&mut self, name: &BucketName) -> Result<&mut Bucket, Why> {
         self.state.buckets.get_mut(name).ok_or(Why::NoBucket)
+    }
+
+    /// Returns whether no import and no restore is writing a bucket. A random one may also have ended without the
+    /// leases of its keys, which a real one never does.
+    pub(crate) fn is_at_rest(&self, name: &BucketName) -> bool {
+        let Ok(bucket) = self.bucket(name) else { return false };
+        let has_lease = |key: &Bytes, id: u64| {
+            self.keyspace(name)
+                .is_some_and(|it| it.leases.contains_key(&id) && it.attached.contains(&(id, key.clone())))
+        };
+        !self.is_importing(name)
+            && bucket.history.as_ref().is_none_or(|history| history.replaying.is_none())
+            && bucket.keys.iter().all(|(key, value)| value.lease == 0 || has_lease(key, value.lease))
     }
 
     /// Uses the group's next version.

@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::Model;
-use crate::limits::LEASE_GRACE_MS;
 use crate::machine::choices::Choice;
 use crate::model::refusal::Why;
 use crate::model::state::{Bucket, ChangeKind, Content};
@@ -61,9 +60,11 @@ impl Model {
     fn expire_fields(&mut self, name: &BucketName, key: &Bytes, left: u64) -> Result<bool, Why> {
         let (mut hash, expiry_ms) = self.open_collection(name, key)?;
         let is_due = hash.len() > left;
+        // No time passes for a bucket while it is importing.
+        let now_ms = self.bucket(name)?.hidden_ms(self.state.clock_ms);
         for _ in left..hash.len() {
             match hash.first_deadline() {
-                Some((deadline_ms, field)) if deadline_ms <= self.state.clock_ms => hash.remove_field(&field),
+                Some((deadline_ms, field)) if deadline_ms <= now_ms => hash.remove_field(&field),
                 _ => return Ok(false),
             }
         }
@@ -101,7 +102,7 @@ impl Model {
                 due.push((oldest.clock_ms + history.keep_ms + COMPACTION_DELAY_MS, "a change"));
             }
             for keyspace in history.keyspace.iter().filter(|keyspace| !keyspace.is_paused) {
-                let grace_until_ms = keyspace.grace_until_ms.0.max(self.term_began_ms + LEASE_GRACE_MS);
+                let grace_until_ms = keyspace.grace_until_ms.0.max(keyspace.may_wait_until_ms.0);
                 due.extend(keyspace.leases.values().map(|lease| (lease.expiry_ms.max(grace_until_ms), "a lease")));
             }
         }

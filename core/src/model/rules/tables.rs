@@ -143,6 +143,21 @@ impl Collection {
         self.kind == Kind::Hash && self.tables[DEADLINES].iter().filter(has_expired).count() as u64 >= self.len().max(1)
     }
 
+    /// Returns the collection as it is at a time, with deadlines that count from then. None if nothing is left.
+    pub(crate) fn seen_from(&self, now_ms: u64) -> Option<Collection> {
+        let mut seen = self.clone();
+        while let Some((_, field)) = seen.first_deadline().filter(|(deadline_ms, _)| *deadline_ms <= now_ms) {
+            seen.remove_field(&field);
+        }
+        if seen.kind == Kind::Hash {
+            seen.tables[SCHEDULE].clear();
+            for (_, deadline) in seen.tables[DEADLINES].iter_mut() {
+                *deadline = join(&[&(u64::from_be_bytes(*deadline.first_chunk()?) - now_ms).to_be_bytes()]);
+            }
+        }
+        seen.exists().then_some(seen)
+    }
+
     /// Takes the deadline from a field, and returns it.
     fn persist_field(&mut self, field: &[u8]) -> Option<u64> {
         let deadline = self.remove(DEADLINES, field)?;

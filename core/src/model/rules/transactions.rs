@@ -22,6 +22,7 @@ use crate::operation::{
     TransactionResult,
 };
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 /// Beside [`CARRIED_TTL`], this flag says that the time to live is the default of another bucket.
 const COPIED_DEFAULT_TTL: u64 = 1 << 61;
@@ -224,7 +225,10 @@ impl Model {
                 Operand::Lease(other) => found.map_or(0, |it| it.lease).cast_signed().cmp(&other.cast_signed()),
                 Operand::Value(other) => match found.map(|value| &value.content) {
                     Some(Content::Plain(value)) => value.cmp(other),
-                    // A collection equals no value. It sorts by the number of its type.
+                    Some(Content::Collection(_)) if self.format >= corrections::COLLECTION_HAS_NO_VALUE => {
+                        return false;
+                    }
+                    // In earlier formats, a collection sorts by the number of its type.
                     Some(Content::Collection(it)) => it.kind.to_bytes().cmp(other).then(Ordering::Greater),
                     None => return false,
                 },
@@ -299,7 +303,7 @@ impl Model {
     }
 
     /// As in etcd, the count ignores the filters and the limit.
-    fn query(&self, name: &BucketName, query: &Query) -> Result<Found, Why> {
+    pub(crate) fn query(&self, name: &BucketName, query: &Query) -> Result<Found, Why> {
         let Query { read, sort, count_only, versions, created } = query;
         let mut found = self.list(name, &read.range, read.at)?;
         let count = found.len() as u64;

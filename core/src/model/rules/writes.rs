@@ -28,7 +28,7 @@ impl Model {
                 self.expire(name, key.as_bytes(), *ttl_ms, condition.as_ref())?
             }
             Write::DeleteRange { range, return_keys, in_steps } => {
-                self.delete_range(name, range, *return_keys, *in_steps)?
+                self.delete_range(name, range, *return_keys, *in_steps, answer)?
             }
             Write::Batch { ops } => {
                 let results = self.batch(name, ops)?;
