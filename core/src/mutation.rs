@@ -116,6 +116,11 @@ mutations! {
     DefaultTtlEvicted = 164, "a key is evicted although its time to live is the default of its bucket";
     HeldLockAcquired = 165, "a session acquires a lock that another one holds";
     LockDelayIgnored = 166, "a session acquires a lock within the lock delay of its last holder";
+    RestartingVoterLeaves = 167, "a leaving voter that restarts is taken for dead, and removed before it is replaced";
+    ChangeNeedsNoQuorum = 168, "the voters change although the leader reaches no quorum of the new ones";
+    CopyRestoredByDefault = 169, "a restore takes the fork that was written last, even if a copy has written it";
+    DeletionsNotNoted = 170, "the element of an undelivered pop goes back into a list that was deleted since";
+    CollectionsNotAged = 171, "a restore does not count the age of its archive against the TTLs of collections";
 }
 
 impl ExtraMutation {

@@ -2,6 +2,7 @@
 
 use super::{Part, Record, expiring_batches, loading_writes, restoring_batches};
 use crate::error::Error;
+use crate::mutation::ExtraMutation;
 use crate::name::BucketName;
 use crate::operation::typed::{Command, Write};
 use crate::types::Version;
@@ -47,7 +48,8 @@ impl Loader {
                 batches.into_iter().map(|batch| Write::Batch { ops: batch.ops }).collect()
             }
             Part::Collections { read_ms, mut parts } => {
-                let elapsed_ms = now_ms.saturating_sub(read_ms);
+                let elapsed_ms =
+                    if ExtraMutation::CollectionsNotAged.is_on() { 0 } else { now_ms.saturating_sub(read_ms) };
                 let complete = parts.iter().filter(|part| !part.more);
                 keys = complete.filter(|part| part.ttl_ms.is_none_or(|ttl_ms| ttl_ms > elapsed_ms)).count() as u64;
                 parts.iter_mut().for_each(|part| part.age(elapsed_ms));

@@ -8,7 +8,7 @@ use super::node::RaftNode;
 use super::protobuf::decode_change;
 use crate::mutation::{Mutation, is_on};
 use crate::system::reconcile::Change;
-use crate::types::NodeId;
+use crate::types::{LogIndex, NodeId};
 
 impl RaftNode {
     /// Proposes changes of the configuration. Several changes go through a joint configuration,
@@ -49,6 +49,11 @@ impl RaftNode {
     /// and is not handing over the leadership.
     pub(crate) fn is_settled(&self) -> bool {
         self.is_leader() && !self.is_handing_over() && !self.raw.raft.has_pending_conf()
+    }
+
+    /// Returns the index of the last entry that may be an unapplied configuration change, if this is the leader.
+    pub(crate) fn index_of_change(&self) -> Option<LogIndex> {
+        self.may_hold_change().then_some(LogIndex(self.raw.raft.pending_conf_index))
     }
 
     /// Whether this leader's log may hold a configuration change that it has not applied.

@@ -2,6 +2,7 @@
 
 use crate::disk_space::{DiskSpaceLevel, DiskSpaces};
 use crate::machine::entry::EntryBuilder;
+use crate::mutation::ExtraMutation;
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
 use crate::sorted::SortedMap;
@@ -117,7 +118,8 @@ impl Replica {
     fn next_step(&self, members: &Members, required: LogIndex, turn: &Turn) -> Step {
         let replication = &|id| {
             if !turn.peers_up.contains(&id) {
-                let may_be_restarting = self.membership.leaving_seen_ms.contains_key(&id);
+                let may_be_restarting =
+                    self.membership.leaving_seen_ms.contains_key(&id) && !ExtraMutation::RestartingVoterLeaves.is_on();
                 if may_be_restarting { Replication::Behind } else { Replication::Unreachable }
             } else if self.can_rely_on(id, turn.disk_spaces) && self.raft.matched_by(id) >= required {
                 Replication::CaughtUp

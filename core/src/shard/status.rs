@@ -7,7 +7,7 @@ use crate::raft::Configuration;
 use crate::replica::Replica;
 use crate::replica::report::ReplicaReport;
 use crate::shard::Shard;
-use crate::types::{GroupId, NodeId, Version};
+use crate::types::{GroupId, LogIndex, NodeId, Term, Version};
 
 impl Shard {
     /// Returns whether this shard still has something to do before the node stops: it leads other
@@ -87,6 +87,15 @@ impl Shard {
             replica.raft.may_hold_change() || (replica.raft.is_leader() && replica.has_unconfirmed_configuration())
         };
         self.replicas.get(&group).is_some_and(unsettled)
+    }
+
+    /// Returns the positions of the configuration changes that its leaders may have proposed, and not yet applied.
+    #[doc(hidden)]
+    pub fn proposed_changes(&self) -> impl Iterator<Item = (GroupId, Term, LogIndex)> {
+        let of = |(group, replica): (&GroupId, &Replica)| {
+            Some((*group, replica.raft.term(), replica.raft.index_of_change()?))
+        };
+        self.replicas.iter().filter_map(of)
     }
 
     fn limits(&self) -> Vec<LimitStatus> {

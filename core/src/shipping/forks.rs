@@ -14,6 +14,7 @@ use bytes::Bytes;
 
 use super::{Destination, Manifest, ObjectError, Objects, if_readable};
 use crate::codec::{Codec, Cursor, codec};
+use crate::mutation::ExtraMutation;
 use crate::sorted::SortedMap;
 use crate::types::Term;
 
@@ -183,7 +184,8 @@ impl Forks {
                 && self.manifests.contains_key(&origin.parent)
                 && manifest.written_ms < origin.began_ms.saturating_add(origin.keep_ms.max(OUTDATED_MS_MIN))
         });
-        (!lacks_writes && self.heads().filter(|(fork, _)| *fork != last).all(is_outlived)).then_some(last)
+        let is_obvious = !lacks_writes && self.heads().filter(|(fork, _)| *fork != last).all(is_outlived);
+        (is_obvious || ExtraMutation::CopyRestoredByDefault.is_on()).then_some(last)
     }
 
     /// Returns how far back the objects of a fork are needed by clusters that another writer has displaced from it.

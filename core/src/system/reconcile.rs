@@ -132,6 +132,7 @@ impl View<'_> {
 
     fn has_quorum(&self, voters: &[NodeId]) -> bool {
         2 * voters.iter().filter(|&&voter| self.is_caught_up(voter)).count() > voters.len()
+            || ExtraMutation::ChangeNeedsNoQuorum.is_on()
     }
 
     fn has_vote(&self, id: NodeId) -> bool {

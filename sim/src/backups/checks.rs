@@ -2,7 +2,7 @@
 
 use drey_core::GroupId;
 use drey_core::internal::shipping::{
-    Coverage, InFork, Inventory, Located, Manifest, Objects, Plan, Position, Replay, Until,
+    Coverage, Forks, InFork, Inventory, Located, Manifest, Objects, Plan, Position, Replay, Until,
 };
 use drey_core::placement::all_groups;
 use drey_core::store::MemoryStore;
@@ -22,6 +22,7 @@ const NO_HOLE: &str = "a restore skips no object in silence";
 const RETAINED: &str = "retention removes nothing that is needed or foreign";
 const PROMISED: &str = "each time that the status calls restorable is restorable";
 const NOT_CUT_SHORT: &str = "a wrong clock cuts no restore short in silence";
+const DEFAULT_FORK: &str = "a restore takes the fork of the original by default, or asks";
 pub(super) const ONE_WRITER: &str = "a fork of the backup has one writer at a time";
 pub(super) const NEEDLESS_FORK: &str = "the backup of an undisturbed cluster does not fork";
 
@@ -42,6 +43,22 @@ impl Backups {
             checked = checked.and_then(|()| self.check_holes(group)).and_then(|()| self.check_retention(group));
         }
         checked.map_err(|broken| Violation { group: Some(group), ..broken })
+    }
+
+    /// A copy looks like a move only until its original writes again. Without a copy, a restore never needs to ask.
+    pub(super) fn check_default_fork(&self) -> Result<(), Violation> {
+        let forks = Forks::read(&self.store.present).expect("it has no faults");
+        let is_right = match forks.obvious() {
+            Some(fork) if self.forks_of_staging.contains(&fork) => !self.has_outlived_staging,
+            // The first manifest of a new fork may have been saved without a reply.
+            Some(fork) => fork >= self.fork,
+            None => self.has_had_staging || forks.manifests.is_empty(),
+        };
+        ensure(is_right, DEFAULT_FORK, || {
+            let describe = |(fork, it): (&u32, &Manifest)| (*fork, it.sequence, it.written_ms, it.origin);
+            let all: Vec<_> = forks.manifests.iter().map(describe).collect();
+            format!("the cluster writes fork {}, and a restore takes {:?} of {all:?}", self.fork, forks.obvious())
+        })
     }
 
     /// Returns a group whose latest restore has never yet been the state of its leader.

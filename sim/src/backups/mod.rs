@@ -66,6 +66,10 @@ pub(crate) struct Backups {
     staging: Option<Staging>,
     has_had_staging: bool,
     forks_of_staging: SortedSet<u32>,
+    /// Whether the cluster has saved a manifest since the second writer has begun its last fork.
+    has_outlived_staging: bool,
+    /// Whether the image of a disk has continued the fork of the silent cluster, so that it counts as the original.
+    has_lost_fork: bool,
     /// The wall time at which a leader was first seen with a position.
     applied_ms: SortedMap<(GroupId, Position), u64>,
     /// The groups whose backup has caught up after the faults.
@@ -100,10 +104,12 @@ impl Backups {
             reserved: SortedMap::new(),
             terms: SortedMap::new(),
             has_new_history: false,
-            staging_at_ms: rng.chance(300).then(|| rng.below(20_000)),
+            staging_at_ms: rng.chance(500).then(|| rng.below(20_000)),
             staging: None,
             has_had_staging: false,
             forks_of_staging: SortedSet::new(),
+            has_outlived_staging: false,
+            has_lost_fork: false,
             applied_ms: SortedMap::new(),
             complete: BTreeSet::new(),
             rng,
@@ -167,6 +173,9 @@ impl Backups {
             let process = self.rng.pick(&processes);
             self.check_status(process)?;
         }
+        if self.rng.chance(50) && !self.has_lost_fork {
+            self.check_default_fork()?;
+        }
         let group = GroupId(self.rng.between(0, self.groups.into()) as u32);
         if self.rng.chance(20) { self.check(group) } else { Ok(()) }
     }
@@ -214,6 +223,7 @@ impl Backups {
         if published == Ok(true) {
             ensure(!self.forks_of_staging.contains(&fork), ONE_WRITER, || format!("two clusters write fork {fork}"))?;
             self.fork = fork;
+            self.has_outlived_staging = true;
             self.reserved.retain(|_, to| *to != fork);
             if self.staging_at_ms.take_if(|at_ms| *at_ms <= self.now_ms).is_some() {
                 self.has_had_staging = true;

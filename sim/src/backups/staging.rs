@@ -1,4 +1,4 @@
-//! A second writer: the copy of a member, which runs for a while as a cluster of its own. It keeps its backup for
+//! A second writer: the copy of a member, which runs for a while as a cluster of its own. It may keep its backup for
 //! only a second, and no restore accepts its bases.
 
 use drey_core::internal::shipping::{Base, Destination, Leader, ObjectError, Origin, Position, Tail};
@@ -11,13 +11,12 @@ use super::{Backups, true_ms};
 use crate::checkers::{Violation, ensure};
 use crate::node::process::Process;
 
-const RUNS_MS: u64 = 8_000;
-/// It is higher than any term of the original.
-const TERM: Term = Term(1 << 50);
+/// A busy copy has added so many entries to each log.
+const BUSY_ENTRIES: u64 = 100_000;
 
 pub(super) struct Staging {
-    /// The last entry of each group that it shares with the original.
-    shared: Vec<LogIndex>,
+    /// The last entry of each group, which the original lacks.
+    own: Vec<Position>,
     epoch: u64,
     /// Whether its files were copied. The image of a disk shows no sign of that.
     is_copy: bool,
@@ -60,12 +59,23 @@ impl Leader for Replica {
 
 impl Backups {
     pub(super) fn start_staging(&mut self, original: &Process, epoch: u64, mut destination: Destination) {
-        destination.setting.keep_ms = 1_000;
+        destination.setting.keep_ms = *self.rng.pick(&[1_000, 1_000, 60_000]);
+        let is_idle = self.rng.chance(500);
+        let rise = self.rng.between(1, 3);
+        let last_second = true_ms(self.now_ms) / 1_000 - 1;
+        let own = |group| {
+            let shared = original.state_for_backups(group).0;
+            let term = original.term(group).unwrap_or(shared.term.0) + rise;
+            // An idle copy took its term from the clock, in a second in which the original held no election. Otherwise
+            // the two would have the same entry. The original can overtake the term of either kind of copy.
+            let (entries, term) = if is_idle && last_second > term { (1, last_second) } else { (BUSY_ENTRIES, term) };
+            Position { index: LogIndex(shared.index.0 + entries), term: Term(term), time_ms: 0 }
+        };
         self.staging = Some(Staging {
-            shared: all_groups(self.groups).map(|group| original.state_for_backups(group).0.index).collect(),
+            own: all_groups(self.groups).map(own).collect(),
             epoch,
             is_copy: self.rng.chance(500),
-            until_ms: self.now_ms + RUNS_MS,
+            until_ms: self.now_ms + self.rng.between(1_000, 16_000),
             destination,
             memory: Memory::new(self.groups),
         });
@@ -76,11 +86,11 @@ impl Backups {
         let wall_ms = true_ms(self.now_ms);
         for group in all_groups(self.groups) {
             let Staging { ref destination, ref memory, epoch, is_copy, .. } = staging;
-            let own = Position { index: LogIndex(staging.shared[group.0 as usize].0 + 1), term: TERM, time_ms: 0 };
+            let own = staging.own[group.0 as usize];
             let member = &Member {
                 leader: &Replica { own, epoch, wall_ms },
                 group,
-                term: TERM,
+                term: own.term,
                 memory,
                 destination,
                 is_copy,
@@ -90,6 +100,8 @@ impl Backups {
             if published == Ok(true) {
                 let fork = destination.fork;
                 ensure(!is_copy || fork != self.fork, ONE_WRITER, || format!("a copied directory writes fork {fork}"))?;
+                self.has_lost_fork |= fork == self.fork;
+                self.has_outlived_staging &= self.forks_of_staging.contains(&fork);
                 self.forks_of_staging.insert(fork);
             }
             if let Err(ObjectError::MustFork(cause)) = published.and_then(|_| self.ship(member)) {

@@ -1,11 +1,10 @@
 //! Gives each committed entry to the [reference model](drey_core::internal::model), and compares the replies and
 //! the contents of the replicas with what it predicts.
 
+use drey_core::internal::Reply;
 use drey_core::internal::model::{Judge, Tally};
 use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{Command, Reply};
 use drey_core::machine::Machine;
-use drey_core::name::BucketName;
 use drey_core::placement::all_groups;
 use drey_core::storage_jobs::Committed;
 use drey_core::store::Read;
@@ -19,6 +18,8 @@ use crate::plan::Plan;
 pub(crate) const ENTRIES: &str = "each entry does what the model says";
 /// The invariant about stored data.
 pub(crate) const CONTENTS: &str = "a replica has the contents of the model";
+/// One bucket is read and restored after so many entries of its group.
+const EXAMINED_EVERY: u64 = 64;
 /// The longest description of a difference. Values can have megabytes.
 const SEEN_CHARS_MAX: usize = 4_000;
 
@@ -60,6 +61,10 @@ impl Judges {
                 false => Err(format!("no replica has applied the entry after {}", judge.applied())),
             };
             judged.map_err(|seen| violation(ENTRIES, (group, entry.index), node, &seen))?;
+            if entry.index.0.is_multiple_of(EXAMINED_EVERY) {
+                let examined = judge.examine_bucket(entry.index.0 ^ entry.term.0 << 32);
+                examined.map_err(|seen| violation(CONTENTS, (group, entry.index), node, &seen))?;
+            }
         }
         Ok(())
     }
@@ -80,9 +85,9 @@ impl Judges {
         judged.map_err(|seen| violation(CONTENTS, (machine.group(), machine.applied()), node, &seen))
     }
 
-    /// Draws a write for these buckets of a group.
-    pub(crate) fn draw_write(&self, group: GroupId, seed: u64, names: &[BucketName]) -> Option<Command> {
-        Some(self.by_group.get(&group)?.draw_write(seed, names))
+    /// Returns the judge of a group, unless the judging has ended.
+    pub(crate) fn of(&self, group: GroupId) -> Option<&Judge> {
+        self.by_group.get(&group)
     }
 
     /// Returns what has become of the writes of all groups.

@@ -22,6 +22,7 @@ pub mod leaders;
 pub mod linearizability;
 pub mod local_reads;
 pub mod locks;
+pub(crate) mod membership;
 pub mod model;
 pub(crate) mod past;
 pub mod quiescence;

@@ -84,6 +84,16 @@ pub enum DiskLossOutcome {
     WrongOneFirst,
 }
 
+/// A member leaves as soon as a new one has joined. The new one is suspended for a while, and the leaving one may be
+/// killed meanwhile.
+pub(crate) struct Replacement {
+    /// The host of the leaving member.
+    pub leaving: usize,
+    pub suspended_after_ms: u64,
+    pub suspended_for_ms: u64,
+    pub killed_after_ms: Option<u64>,
+}
+
 /// The operator.
 pub struct Operator {
     rng: Rng,
@@ -100,6 +110,7 @@ pub struct Operator {
     arrivals_rng: Rng,
     /// Decides on additional requests for places and removals.
     mistakes_rng: Rng,
+    replacements_rng: Rng,
     /// Draws the new members that never vote, if there are any.
     replicas_rng: Option<Rng>,
     every_ms: u64,
@@ -123,6 +134,7 @@ impl Operator {
             early_losses_rng: Rng::stream(plan.seed, "early losses", 0),
             arrivals_rng: Rng::stream(plan.seed, "places", 0),
             mistakes_rng: Rng::stream(plan.seed, "places", 2),
+            replacements_rng: Rng::stream(plan.seed, "replacements", 0),
             replicas_rng: plan.read_replicas.then(|| Rng::stream(plan.seed, "replicas", 1)),
             every_ms: change_every_ms,
             disks_are_lost,
@@ -170,6 +182,17 @@ impl Operator {
     pub fn late_join_ms(&mut self) -> Option<u64> {
         let is_heard = self.rng.chance(300);
         is_heard.then(|| self.rng.between(0, LATE_JOIN_MS_MAX))
+    }
+
+    /// Draws whether a new member replaces one of these at once, and what hinders that.
+    pub(crate) fn draw_replacement(&mut self, others: &[usize]) -> Option<Replacement> {
+        let rng = &mut self.replacements_rng;
+        (others.len() >= MEMBERS_WANTED_MIN && rng.chance(400)).then(|| Replacement {
+            leaving: *rng.pick(others),
+            suspended_after_ms: rng.below(300),
+            suspended_for_ms: rng.below(6_000),
+            killed_after_ms: rng.chance(600).then(|| rng.below(3_000)),
+        })
     }
 
     /// Draws whether a new member is never started.

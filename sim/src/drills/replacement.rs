@@ -1,13 +1,13 @@
-//! A drill in which a running voter is replaced while the snapshot of one group takes minutes.
+//! A drill in which a running voter is replaced while the snapshot of one group takes minutes. The
+//! [rules of membership changes](crate::checkers::membership) judge it.
 
 use drey_core::system::Vote;
 
-use super::client::{DrillClient, Stop, put, violated};
+use super::client::{DrillClient, Stop, put};
 use super::steady_use::CHUNK_BYTES;
 use crate::run::await_membership;
 use crate::world::World;
 
-const INVARIANT: &str = "a running voter stays until its replacement has the data";
 /// How long the snapshot is slow. It sends one chunk a second, and has more chunks than that.
 const SLOW_SECONDS: u64 = 120;
 /// The time between two writes.
@@ -28,7 +28,6 @@ fn replace(client: &mut DrillClient<'_>, new: usize) -> Result<(), Stop> {
     let group = client.group();
     let (leader, follower) = client.leader_and_follower()?;
     let leaving = *client.rng.pick(&[leader, follower]);
-    let leaving_id = client.world.id_of(leaving);
     client.host = if leaving == leader { follower } else { leader };
     client.change_settings(CHUNK_BYTES as u64, 0);
     client.world.begin_join(new);
@@ -46,11 +45,6 @@ fn replace(client: &mut DrillClient<'_>, new: usize) -> Result<(), Stop> {
         client.world.run_for(1_000)?;
         if client.world.follows(new, group).is_none_or(|(_, _, committed)| committed > 0) {
             break;
-        }
-        let views = client.world.replica_views(group);
-        if let Some(view) = views.iter().find(|view| view.leads && !view.configuration.voters().contains(&leaving_id)) {
-            let seen = format!("group {group} has {}, while node {new_id} has none of its data", view.configuration);
-            return Err(violated(INVARIANT, seen));
         }
         if second % WRITE_EVERY_SECONDS == 0 {
             client.apply([put("second", second.to_string())])?;

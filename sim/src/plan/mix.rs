@@ -18,13 +18,13 @@ pub(crate) struct Mix {
     pub keyspace: bool,
     /// Whether faults aim at the rounds of executors.
     pub round_faults: bool,
-    pub protected_fields: bool,
+    pub expiring_fields: bool,
     pub imports: bool,
-    pub cache: bool,
-    /// Whether sessions compete for the locks of Consul's API.
-    pub lock_sessions: bool,
+    pub returned_pops: bool,
     /// Whether clients send writes of every kind.
     pub random_writes: bool,
+    /// Whether sessions compete for the locks of Consul's API.
+    pub lock_sessions: bool,
 }
 
 /// The knobs of this thread. Dropping this restores the values of production.
@@ -45,11 +45,11 @@ impl Plan {
             history: draw(300, Feature::Txns) || self.workloads.has_history(),
             keyspace: draw(350, Feature::Locks) || self.workloads.has_leases(),
             round_faults: draw(500, Feature::Hunts),
-            protected_fields: draw(300, Feature::Owners) && self.older == 0,
+            expiring_fields: draw(300, Feature::Owners) && self.older == 0,
             imports: draw(300, Feature::Owners) && self.older == 0,
-            cache: draw(300, Feature::Hoards) && self.older == 0,
+            returned_pops: draw(300, Feature::Journals) && self.older == 0,
+            random_writes: draw(750, Feature::Txns) && self.older == 0,
             lock_sessions: draw(250, Feature::Locks) && self.older == 0,
-            random_writes: draw(600, Feature::Txns) && self.older == 0,
         }
     }
 

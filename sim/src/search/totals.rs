@@ -22,7 +22,6 @@ const RARE_SEEDS_MAX: u64 = 5;
 /// What a simulated node cannot have, or should not, and why.
 const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("raft message", "Foreign", "no peer sends it, and the guard that rejects it is fuzzed"),
-    ("error", "ConditionFailed", "only a rare drill sends an outdated change of users"),
     ("error", "DataLoss", NOT_OF_CORE),
     ("error", "Unauthenticated", NOT_OF_CORE),
     ("error", "Explained", NOT_OF_CORE),

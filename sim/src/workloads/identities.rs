@@ -10,6 +10,7 @@ use drey_core::system::{Identity, Members, SystemWrite};
 use super::programs::within_plan;
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
+use crate::drills::Drill;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
@@ -37,7 +38,10 @@ impl Identities {
         Identities {
             rng: Rng::stream(plan.seed, "registrars", 0),
             asked: vec![None; plan.workloads.identities],
-            adds_roles: plan.older == 0 && Rng::stream(plan.seed, "roles", 0).chance(500),
+            // That drill reaches a limit which ends with the first role.
+            adds_roles: plan.older == 0
+                && plan.drill != Some(Drill::ManyIdentities)
+                && Rng::stream(plan.seed, "roles", 0).chance(500),
             roles: 0,
         }
     }

@@ -229,15 +229,16 @@ pub fn of(plan: &Plan, keyspace: &Keyspace) -> Vec<(usize, Box<dyn Workload>)> {
     if mix.collections {
         workloads.push((collections::CLIENTS, Box::new(collections::Collections::new(plan))));
     }
-    if mix.protected_fields {
-        use collections::protected_fields::{CLIENTS, ProtectedFields};
-        workloads.push((CLIENTS, Box::new(ProtectedFields::new(plan))));
+    if mix.expiring_fields {
+        use collections::expiring_fields::{CLIENTS, ExpiringFields};
+        workloads.push((CLIENTS, Box::new(ExpiringFields::new(plan))));
     }
     if mix.imports {
         workloads.push((1, Box::new(collections::imports::Imports::new(plan))));
     }
-    if mix.cache {
-        workloads.push((collections::cache::CLIENTS, Box::new(collections::cache::Cache::new(plan))));
+    if mix.returned_pops {
+        use collections::returned_pops::{CLIENTS, ReturnedPops};
+        workloads.push((CLIENTS, Box::new(ReturnedPops::new(plan))));
     }
     if mix.lock_sessions {
         workloads.push((leases::lock_sessions::CLIENTS, Box::new(leases::lock_sessions::LockSessions::new(plan))));

@@ -42,9 +42,13 @@ pub(crate) enum Verb {
     PopOperation,
     /// Runs the operations that follow the number.
     Operations,
+    /// Takes an element whose pop will go back.
+    PopUndelivered,
+    /// Puts the pop back whose description follows the number.
+    PutBack,
 }
 
-const VERBS: [Verb; 10] = [
+const VERBS: [Verb; 12] = [
     Verb::Change,
     Verb::Refuse,
     Verb::Push,
@@ -55,6 +59,8 @@ const VERBS: [Verb; 10] = [
     Verb::PushOperation,
     Verb::PopOperation,
     Verb::Operations,
+    Verb::PopUndelivered,
+    Verb::PutBack,
 ];
 
 /// The program of a task.
@@ -97,8 +103,9 @@ impl Program {
         self.request_with(bucket, &[])
     }
 
-    fn request_with(self, bucket: BucketName, operations: &[u8]) -> Operation {
-        let value = [&[self.verb as u8 + 1], self.number.to_be_bytes().as_slice(), operations].concat().into();
+    /// Like [`Program::request`], with further bytes behind the number.
+    pub(crate) fn request_with(self, bucket: BucketName, rest: &[u8]) -> Operation {
+        let value = [&[self.verb as u8 + 1], self.number.to_be_bytes().as_slice(), rest].concat().into();
         let write = Write::Put { key: key(TASK_KEY), value, ttl_ms: None, condition: None, return_previous: false };
         Operation::Write(Command { bucket, id: Some(WriteId::AUTOMATIC), write })
     }

@@ -3,6 +3,7 @@
 
 use drey_core::GroupId;
 use drey_core::archive::unfinished_names;
+use drey_core::internal::model::Tally;
 use drey_core::internal::{Command, Write};
 use drey_core::name::BucketName;
 use drey_core::operation::Operation;
@@ -20,12 +21,15 @@ pub(super) const CLIENTS: usize = 4;
 const PAUSE_MS: u64 = 50;
 /// Writes to the system group, per mille.
 const OF_SYSTEM: u32 = 200;
+/// Writes that aim at an outcome which has been rare in their run, per mille.
+const RARE: u32 = 400;
 
 pub(super) struct RandomWrites {
     rng: Rng,
     sent: u64,
     group: GroupId,
     names: Vec<BucketName>,
+    aimed: Tally,
     /// Whether nothing else in this run relies on the users and roles.
     changes_access: bool,
     /// After the faults, the writes that drop its buckets, the next one last. An abandoned restore leaves keys that
@@ -43,7 +47,16 @@ impl RandomWrites {
         let mut names: Vec<BucketName> = all.filter(|name| group_of(name, plan.groups) == group).take(2).collect();
         names.extend(unfinished_names(&names[0], plan.groups).next());
         let changes_access = plan.workloads.identities == 0 && plan.drill.is_none();
-        RandomWrites { rng, sent: 0, group, names, changes_access, cleanup: None, is_cleaning: false }
+        RandomWrites {
+            rng,
+            sent: 0,
+            group,
+            names,
+            aimed: Tally::default(),
+            changes_access,
+            cleanup: None,
+            is_cleaning: false,
+        }
     }
 }
 
@@ -81,7 +94,11 @@ impl Workload for RandomWrites {
         }
         self.sent += 1;
         let group = if self.changes_access && self.rng.chance(OF_SYSTEM) { SYSTEM_GROUP } else { self.group };
-        let command = judges.draw_write(group, self.rng.next_u64(), &self.names)?;
+        let judge = judges.of(group)?;
+        let command = match self.rng.chance(RARE) {
+            true => judge.draw_rare_write(self.rng.next_u64(), &self.names, &mut self.aimed),
+            false => judge.draw_write(self.rng.next_u64(), &self.names),
+        };
         (group != SYSTEM_GROUP || !is_of_operator(&command)).then(|| Request::any(Operation::Write(command.into())))
     }
 

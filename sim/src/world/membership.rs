@@ -10,7 +10,7 @@ use super::{Power, World};
 use crate::checkers::Violation;
 use crate::clients::Task;
 use crate::clients::operator::{
-    Change, DiskLossOutcome, MEMBERS_WANTED_MIN, Membership, OperatorState, address_of, hosts_of,
+    Change, DiskLossOutcome, MEMBERS_WANTED_MIN, Membership, OperatorState, Replacement, address_of, hosts_of,
 };
 use crate::faults::Fault;
 use crate::faults::schedule::Action;
@@ -320,6 +320,20 @@ impl World {
         self.power[host - 1] = Power::Off(now_ms);
         self.clients.borrow_mut().hosts = self.member_hosts();
         self.operator.rest(now_ms);
+        if self.has_faults.get()
+            && let Some(replacement) = self.operator.draw_replacement(&others)
+        {
+            self.replace(now_ms, host, replacement);
+        }
+    }
+
+    fn replace(&mut self, now_ms: u64, new: usize, replacement: Replacement) {
+        let Replacement { leaving, suspended_after_ms, suspended_for_ms, killed_after_ms } = replacement;
+        self.fault_schedule.schedule(now_ms + suspended_after_ms, Action::Pause(new, suspended_for_ms));
+        if let Some(after_ms) = killed_after_ms {
+            self.fault_schedule.schedule(now_ms + after_ms, Action::Die(leaving, CrashKind::Kill));
+        }
+        self.begin_leave(leaving);
     }
 
     /// Waits until the others have removed a member that never arrived.

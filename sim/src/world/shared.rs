@@ -12,6 +12,7 @@ use crate::checkers::clock_offsets::ClockOffsets;
 use crate::checkers::corruptions::Corruptions;
 use crate::checkers::divergence::Divergence;
 use crate::checkers::judges::Judges;
+use crate::checkers::membership::Proposals;
 use crate::checkers::{ClusterChecker, Violation};
 use crate::clients::Exchange;
 use crate::driver::{Datagram, Net};
@@ -71,6 +72,7 @@ pub struct Shared {
     pub(crate) host_of_round: Option<usize>,
     pub(crate) clock_offsets: ClockOffsets,
     pub(crate) judges: Judges,
+    pub(crate) proposals: Proposals,
     violation: Option<Violation>,
 }
 
@@ -100,6 +102,7 @@ impl Shared {
             host_of_round: None,
             clock_offsets: ClockOffsets::default(),
             judges: Judges::default(),
+            proposals: Proposals::default(),
             violation: None,
         }
     }

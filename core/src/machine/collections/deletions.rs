@@ -14,6 +14,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::collection::Kind;
 use crate::machine::applier::{Applier, TargetBucket};
+use crate::mutation::ExtraMutation;
 use crate::types::{LogIndex, Version};
 
 /// The length of each list of deletions.
@@ -74,6 +75,7 @@ impl Deletions {
         let lists = self.lock();
         let mut all = lists.of_collections.iter().chain(&lists.of_missing_keys);
         all.any(|(deleted, position)| wanted.contains(deleted) && *position >= since)
+            && !ExtraMutation::DeletionsNotNoted.is_on()
     }
 
     fn lock(&self) -> MutexGuard<'_, Lists> {

@@ -1,49 +1,57 @@
-//! Drills on histories: one replaces a bucket in a restore, one fills up, and one ends during a scan.
+//! Drills on histories: one replaces a bucket in a restore, and one ends during a scan.
 
 use bytes::Bytes;
 use drey_core::archive::{Part, Record, expiring_batches, restoring_batches, unfinished_names};
 use drey_core::internal::sorted::SortedMap;
-use drey_core::limits::{BUCKETS_PER_GROUP_MAX, FORMER_VALUE_BYTES_MAX, HISTORY_PER_BOUND, SCAN_PAGE_ENTRIES_MAX};
+use drey_core::limits::{BUCKETS_PER_GROUP_MAX, FORMER_VALUE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{BatchOp, ChangesRead, ExtendedRead, ExtendedWrite, Moment, Page, ReadOp, Reply, Write};
+use drey_core::operation::{ChangesRead, ExtendedRead, ExtendedWrite, Moment, Page, ReadOp, Reply, Write};
 use drey_core::{Error, Version};
 
 use super::archives::archive;
-use crate::drills::client::{DrillClient, Stop, broken, ensure, has_code, key, put};
+use crate::drills::client::{DrillClient, Stop, broken, ensure, key, put};
 
 const KEEP_MS: u64 = 3_600_000;
 /// A scan of the past skips the versions of a key that has so many, instead of reading them.
 const BUSY_VERSIONS: usize = 40;
-const BOUND_BYTES: u64 = 1_000;
 
 /// The keys and values after each version.
 type States = Vec<(Version, SortedMap<Bytes, Bytes>)>;
 
 pub(super) fn histories(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     restored_history(client)?;
-    full_history(client)?;
+    mistakes(client)?;
     ended_history(client)
 }
 
-fn create(client: &mut DrillClient<'_>, max_bytes: Option<u64>) -> Result<(), Stop> {
+fn create(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.use_new_bucket();
-    let (default_ttl_ms, if_not_exists, created_ms, keep_ms) = (None, false, 1, KEEP_MS);
-    client.extended(ExtendedWrite::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms, keep_ms })?;
+    client.extended(ExtendedWrite::CreateBucket {
+        default_ttl_ms: None,
+        max_bytes: None,
+        if_not_exists: false,
+        created_ms: 1,
+        keep_ms: KEEP_MS,
+    })?;
     Ok(())
 }
 
 /// A restore brings the past back, and takes the later writes away. A watcher continues only if it has
 /// followed the archived bucket, and has seen none of those writes.
 fn restored_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
-    create(client, None)?;
+    create(client)?;
     let states = write_states(client)?;
     check_states(client, &states)?;
+    let reply = changes_from(client, Version(1))?;
+    let is_whole =
+        matches!(&reply, Reply::Changes(read) if read.changes.first().is_some_and(|it| it.version == states[0].0));
+    ensure("a bucket that began with its history has no earlier changes", is_whole, reply)?;
     let (archived, last) = (archive(client)?, states[states.len() - 1].0);
     client.apply([put("lost", "")])?;
     let lost = client.apply([put("busy", "lost")])?;
     let is_elsewhere = client.rng.chance(500);
     if is_elsewhere {
-        create(client, None)?;
+        create(client)?;
     }
     // An archive of another cluster can have the name of a different bucket, so it is no copy.
     let is_copy = is_elsewhere && client.rng.chance(500);
@@ -61,9 +69,7 @@ fn restored_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.fails("a lost version cannot be read", in_gap, "compacted")?;
     client.fails("the future cannot be read", in_future, "future_version")?;
     for (from, continues) in [(last, !is_elsewhere), (lost, false)] {
-        let (bucket, range) = (client.bucket.clone(), KeyRange::default());
-        let read = ChangesRead { bucket, range, from: Some(from), waits: false, with_previous: false, bytes_max: 1 };
-        let reply = client.succeeds(client.read(ReadOp::Changes(Box::new(read))))?;
+        let reply = changes_from(client, from)?;
         let is_right = match &reply {
             Reply::Changes(read) => continues && read.changes.first().is_some_and(|change| change.version == from),
             Reply::ChangesForgotten { first } => !continues && *first > lost,
@@ -74,9 +80,15 @@ fn restored_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
+fn changes_from(client: &mut DrillClient<'_>, from: Version) -> Result<Reply, Stop> {
+    let (bucket, range) = (client.bucket.clone(), KeyRange::default());
+    let read = ChangesRead { bucket, range, from: Some(from), waits: false, with_previous: false, bytes_max: 1 };
+    client.succeeds(client.read(ReadOp::Changes(Box::new(read))))
+}
+
 /// A history with a large value that does not compress goes through an archive.
 pub(super) fn large_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
-    create(client, None)?;
+    create(client)?;
     let value: Bytes = (0..=FORMER_VALUE_BYTES_MAX).map(|_| client.rng.below(256) as u8).collect();
     client.apply([put("large", value.clone())])?;
     let last = client.apply([put("small", "1")])?;
@@ -121,12 +133,7 @@ fn scan_at(client: &DrillClient<'_>, at: Moment, reverse: bool) -> ReadOp {
 }
 
 /// Replaces the client's bucket. Until its history is whole, the new one cannot be compacted or renamed.
-pub(super) fn restore(
-    client: &mut DrillClient<'_>,
-    archived: Vec<Part>,
-    last: Version,
-    is_copy: bool,
-) -> Result<(), Stop> {
+fn restore(client: &mut DrillClient<'_>, archived: Vec<Part>, last: Version, is_copy: bool) -> Result<(), Stop> {
     let to = client.bucket.clone();
     client.bucket = unfinished_names(&to, client.plan.groups).next().expect("there are many");
     client.succeeds(client.write(Write::SkipVersions { last }))?;
@@ -161,21 +168,7 @@ pub(super) fn restore(
     Ok(())
 }
 
-/// A new time to live adds nothing to a bucket, but its history keeps the whole value again.
-fn full_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
-    const VALUE_BYTES: u64 = BOUND_BYTES / 2;
-    create(client, Some(BOUND_BYTES))?;
-    client.apply([put("k", vec![7; VALUE_BYTES as usize])])?;
-    let fitting = (HISTORY_PER_BOUND + 1) * BOUND_BYTES / VALUE_BYTES;
-    let mut answers = Vec::new();
-    for number in 0..2 * fitting {
-        let expire = client.batch([BatchOp::Expire { key: key("k"), ttl_ms: Some(KEEP_MS + number) }]);
-        answers.push(client.request(expire)?);
-    }
-    let served = answers.iter().filter(|answer| !has_code(answer, "quota_exceeded")).count() as u64;
-    ensure("a history keeps to its bound", (HISTORY_PER_BOUND..=fitting).contains(&served), answers)?;
-    client.apply([BatchOp::Delete { key: key("k") }])?;
-
+fn mistakes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let buckets = vec![BucketName::DEFAULT; BUCKETS_PER_GROUP_MAX + 1];
     let describe = client.read(ExtendedRead::Histories { buckets }.of(client.bucket.clone()));
     client.fails("a read describes only as many histories as a group has", describe, "invalid_argument")?;
@@ -184,7 +177,7 @@ fn full_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 
 /// The next page of a scan must not come from another history.
 fn ended_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
-    create(client, None)?;
+    create(client)?;
     client.apply_in_chunks((0..=SCAN_PAGE_ENTRIES_MAX).map(|number| put(number.to_string(), "")))?;
     let view = match client.succeeds(client.read(scan_at(client, Moment::Now, false)))? {
         Reply::Page(Page { next: Some(view), .. }) => view,

@@ -4,14 +4,10 @@
 pub(super) mod access;
 mod archives;
 mod collections;
-mod fields;
 mod functions;
 mod histories;
-mod imports;
 mod keyspaces;
-mod lock_sessions;
 mod logged_operations;
-mod protection;
 mod quotas;
 
 use super::cached_replies;
@@ -23,11 +19,7 @@ pub(super) fn rare_operations(client: &mut DrillClient<'_>) -> Result<(), Stop> 
     collections::collections(client)?;
     cached_replies::owners(client)?;
     functions::functions(client)?;
-    fields::fields(client)?;
-    quotas::quotas(client)?;
-    lock_sessions::lock_sessions(client)?;
-    imports::imports(client)?;
-    protection::protection(client)
+    quotas::quotas(client)
 }
 
 /// Those that need the log segments and messages of a real cluster.

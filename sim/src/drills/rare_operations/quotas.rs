@@ -3,10 +3,10 @@
 use drey_core::collection::Kind;
 use drey_core::internal::{self, LimitsChange, Policy};
 use drey_core::name::KeyRange;
-use drey_core::operation::{BatchOp, ExtendedRead, Reply, Write};
+use drey_core::operation::{BatchOp, ExtendedRead, ExtendedWrite, Reply, Write};
 
 use super::collections::{load, part};
-use crate::drills::client::{DrillClient, Stop, ensure, key, put};
+use crate::drills::client::{DrillClient, Stop, ensure, has_code, key, put};
 
 const HOUR_MS: u64 = 3_600_000;
 const PAGE_BYTES: usize = 300;
@@ -25,7 +25,27 @@ pub(super) fn quotas(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.create(None, None)?;
     client.apply([BatchOp::Put { key: key("kept"), value: "1".into(), ttl_ms: Some(HOUR_MS) }])?;
     client.apply([put("kept", "1")])?;
-    evict(client)
+    evict(client)?;
+    nearly_full(client)
+}
+
+/// The waiters of a lock must leave the last room in a bucket to its holder.
+fn nearly_full(client: &mut DrillClient<'_>) -> Result<(), Stop> {
+    client.use_new_bucket();
+    client.create(None, Some(10_000))?;
+    client.extended(ExtendedWrite::Protect { is_protected: true })?;
+    for read in [ExtendedRead::Growing, ExtendedRead::Protected] {
+        let listed = client.succeeds(client.read(read.of(client.bucket.clone())))?;
+        let is_listed = matches!(&listed, Reply::Buckets(found) if found.iter().any(|it| it.name == client.bucket));
+        ensure("a group lists its bounded and its protected buckets", is_listed, listed)?;
+    }
+    client.apply([put("filling", vec![0; 9_800])])?;
+    let place = client.batch([put(format!("lock\0waiter/{:037}", 0), "")]);
+    let until_ms = client.world.now_ms() + EVICTED_WITHIN_MS;
+    while !has_code(&client.request(place.clone())?, "quota_exceeded") {
+        ensure("a nearly full bucket refuses the waiters of a lock", client.world.now_ms() < until_ms, &place)?;
+    }
+    client.apply([put("lock", "holder")]).map(drop)
 }
 
 /// The key `kept` must stay, because only its bucket, its field or its former value has a TTL.

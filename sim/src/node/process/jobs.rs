@@ -84,6 +84,9 @@ impl Process {
                 shared.record_violation(Violation::new("an error of the store fails its job", seen));
             }
         }
+        if matches!(done, StorageDone::SnapshotInstalled { .. }) {
+            self.tasks.returned_pops.snapshot_installed();
+        }
         if !self.is_dead() {
             self.check_state(number, &done, shared);
         }

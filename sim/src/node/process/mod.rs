@@ -7,6 +7,7 @@ mod inspection;
 mod jobs;
 mod messages;
 mod pending;
+mod proposals;
 mod reads;
 mod shipping;
 mod spool;
@@ -102,6 +103,7 @@ pub struct Process {
     links: Links,
     pending: Pending,
     tasks: tasks::Tasks,
+    told: proposals::Told,
     /// Requests of clients that are not answered, with their deadlines.
     unanswered: SortedMap<RequestId, u64>,
     /// Requests that all shards answer together.
@@ -181,6 +183,7 @@ impl Process {
             links,
             pending: Pending::default(),
             tasks: tasks::Tasks::new(plan, host),
+            told: proposals::Told::default(),
             unanswered: SortedMap::new(),
             joining_shared_ms: 0,
             statuses: Vec::new(),
@@ -281,6 +284,7 @@ impl Process {
             self.send_to_all_shards(&Input::PeerDown(peer), shared);
         }
         self.dial(shared);
+        self.told.tick(shared.now_ms, self.config.timing.tick_ms);
         // A request to transfer leadership does not always mean that the process is about to end.
         if self.occurs_now(self.hand_over_every_ms) {
             shared.faults.record(Fault::HandedOver);
@@ -322,6 +326,7 @@ impl Process {
         let own = self.host;
         shared.trace.timeline_event(|| describe::input(own, input));
         shared.coverage.inputs(input, self.shards.len());
+        self.told.see(input, shared.now_ms);
         if matches!(input, Input::PeerDown(_)) {
             *shared.exchange.links_lost.entry(self.host).or_default() += 1;
         }
@@ -483,6 +488,7 @@ impl Process {
             if self.is_dead() {
                 return true;
             }
+            self.note_proposals(number, shared);
             self.share_joining(shared.now_ms);
             self.check_shard(number, shared);
             if self.is_dead() {

@@ -174,6 +174,7 @@ impl Process {
         }
         if is_in_order {
             let judged = shared.judges.entries(*group, self.node, entries);
+            let judged = judged.and_then(|()| shared.proposals.judge(*group, entries));
             shared.record_result(judged);
         }
         is_in_order

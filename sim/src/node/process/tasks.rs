@@ -17,7 +17,7 @@ use crate::checkers::waiters::Blocked;
 use crate::checkers::{Violation, counters};
 use crate::plan::Plan;
 use crate::rng::Rng;
-use crate::workloads::collections::fields;
+use crate::workloads::collections::{fields, returned_pops};
 use crate::workloads::programs::{self, Program, Verb};
 use crate::workloads::{collections, queues, witnesses};
 use crate::world::shared::Shared;
@@ -54,6 +54,7 @@ pub(super) struct Tasks {
     blocked: SortedMap<Option<Term>, Blocked>,
     collections: collections::tasks::Interpreter,
     witnesses: witnesses::Interpreter,
+    pub(super) returned_pops: returned_pops::Interpreter,
     /// The requests for tasks and repeated writes that have no answer yet.
     calls: SortedSet<RequestId>,
 }
@@ -86,6 +87,7 @@ impl Tasks {
             blocked: SortedMap::new(),
             collections: collections::tasks::Interpreter::new(plan.seed),
             witnesses: witnesses::Interpreter::new(plan.seed),
+            returned_pops: returned_pops::Interpreter::default(),
             calls: SortedSet::new(),
         }
     }
@@ -138,6 +140,8 @@ impl Interpreter for Tasks {
                 Verb::Push | Verb::Pop => queues::run(program, task, view, self.blocked.entry(self.term).or_default()),
                 Verb::Witness => self.witnesses.run(program, view),
                 Verb::ExpireField => fields::run(program, view),
+                Verb::PopUndelivered => self.returned_pops.pop(program.number, view),
+                Verb::PutBack => self.returned_pops.put_back(&task.program, view),
                 Verb::Replicate => collections::imports::increment(program.number, view),
                 Verb::PushOperation | Verb::PopOperation | Verb::Operations => {
                     unreachable!("their tasks have operations")

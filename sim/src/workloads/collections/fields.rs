@@ -10,7 +10,7 @@ use super::pair::same;
 use crate::workloads::programs::{Program, Stop, key};
 
 /// The field that counts the tasks, and never expires.
-pub(crate) const COUNTER: &[u8] = b"count";
+const COUNTER: &[u8] = b"count";
 const FIELDS: u64 = 8;
 
 /// Gives a field of the hash `busy` a time to live of `number` ms, and moves the hash there and back.

@@ -2,14 +2,14 @@
 //! remove their bucket. One client exports them, and loads [`copies`]. [`crate::checkers::collections`]
 //! has their model.
 
-pub(crate) mod cache;
 mod copies;
+pub(crate) mod expiring_fields;
 pub(crate) mod fields;
 pub(crate) mod imports;
 pub(crate) mod operations;
 mod pair;
-pub(crate) mod protected_fields;
 mod reads;
+pub(crate) mod returned_pops;
 pub(crate) mod tasks;
 
 use drey_core::Error;

@@ -1,0 +1,158 @@
+//! A workload whose clients pop elements, and later put them back, as a node does if the reply to a pop has reached
+//! no client. An element goes back unless its list was deleted in between. Each deletion also increments a counter,
+//! which tells the tasks what has really happened.
+
+use bytes::{Buf, Bytes};
+use drey_core::collection::Kind;
+use drey_core::executor::Overlay;
+use drey_core::executor::internal::{TaskPosition, TaskView};
+use drey_core::internal::sorted::SortedSet;
+use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::{BatchOp, Condition, Reply, Write};
+use drey_core::{LogIndex, Version};
+
+use super::write_to;
+use crate::checkers::Violation;
+use crate::plan::Plan;
+use crate::rng::Rng;
+use crate::workloads::programs::{Program, Stop, Verb, difference, key, within_plan};
+use crate::workloads::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
+
+pub(crate) const CLIENTS: usize = 3;
+const INVARIANT: &str = "an undelivered pop goes back unless its key was deleted";
+const LIST: &str = "list";
+const MARKER: &str = "marker";
+const DELETIONS: &str = "deletions";
+/// The size of the description of a pop.
+const POP_BYTES: usize = 5 * size_of::<u64>();
+
+fn bucket() -> BucketName {
+    BucketName::new("returned-pops").expect("a good name")
+}
+
+/// Runs the tasks at a node.
+#[derive(Default)]
+pub(crate) struct Interpreter {
+    /// The pops since which this process has applied each entry itself. Only then does it know all deletions.
+    own_pops: SortedSet<Bytes>,
+}
+
+impl Interpreter {
+    pub(crate) fn snapshot_installed(&mut self) {
+        self.own_pops.clear();
+    }
+
+    /// Pushes one or two elements, and pops one. Replies with the description of that pop.
+    pub(crate) fn pop(&mut self, number: u64, view: &mut Overlay) -> Result<Bytes, Stop> {
+        // A real pop never finds its bucket empty. Here, that bucket could be emptied once more without a trace.
+        if view.get(&key(MARKER))?.is_none() {
+            view.put(&key(MARKER), Bytes::new(), None);
+            return Ok(Bytes::new());
+        }
+        let deletions = deletions(view)?;
+        (0..=number % 2).try_for_each(|_| push(view))?;
+        let mut list = view.collection(&key(LIST))?.expect("it has an element");
+        list.remove_ranks(0..1)?;
+        view.save(&key(LIST), &mut list, "lpop")?;
+        let Some((data_version, position)) = view.position() else { return Ok(Bytes::new()) };
+        let numbers = [deletions, data_version.0, position.applied.0, position.predecessor, position.writes];
+        let pop = Bytes::from(numbers.map(u64::to_be_bytes).concat());
+        self.own_pops.insert(pop.clone());
+        Ok(pop)
+    }
+
+    /// Takes a program that ends with the description of a pop.
+    pub(crate) fn put_back(&self, program: &Bytes, view: &mut Overlay) -> Result<Bytes, Stop> {
+        let mut pop = program.slice(program.len() - POP_BYTES..);
+        let knows_deletions = self.own_pops.contains(&pop);
+        let [deletions_before, data_version, applied, predecessor, writes] = [(); 5].map(|()| pop.get_u64());
+        let is_in_same_bucket = view.position().is_some_and(|(present, _)| present.0 == data_version);
+        let was_deleted = deletions(view)? != deletions_before || !is_in_same_bucket;
+        let since = TaskPosition { applied: LogIndex(applied), predecessor, writes };
+        let is_dropped = view.was_deleted_since(&key(LIST), Version(data_version), since);
+        // drey also knows the deletions after this view. With a write, the task then fails, and runs again.
+        view.put(&key("returned"), Bytes::new(), Some(1_000));
+        view.carry_ttl(&key("returned"));
+        if is_dropped != was_deleted && (is_dropped || knows_deletions) {
+            return Err(Stop::Differs(format!("since {since:?}, deleted: {was_deleted}, dropped: {is_dropped}")));
+        }
+        if !is_dropped {
+            push(view)?;
+        }
+        Ok(Bytes::new())
+    }
+}
+
+fn deletions(view: &mut Overlay) -> Result<u64, Stop> {
+    Ok(view.get(&key(DELETIONS))?.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse().ok()).unwrap_or(0))
+}
+
+fn push(view: &mut Overlay) -> Result<(), Stop> {
+    let mut list = view.collection(&key(LIST))?.map_or_else(|| view.new_collection(Kind::List), Ok)?;
+    list.insert(0, "element".into())?;
+    Ok(view.save(&key(LIST), &mut list, "lpush")?)
+}
+
+pub(crate) struct ReturnedPops {
+    rng: Rng,
+    has_bucket: bool,
+    /// The descriptions of the pops that have not gone back yet.
+    pops: Vec<Bytes>,
+    idle_until_ms: [u64; CLIENTS],
+}
+
+impl ReturnedPops {
+    pub(crate) fn new(plan: &Plan) -> ReturnedPops {
+        let rng = Rng::stream(plan.seed, "returned pops", 0);
+        ReturnedPops { rng, has_bucket: false, pops: Vec::new(), idle_until_ms: [0; CLIENTS] }
+    }
+
+    fn deletion(&mut self) -> Write {
+        let ops = vec![BatchOp::Delete { key: key(LIST) }, BatchOp::Increment { key: key(DELETIONS), by: 1 }];
+        match self.rng.below(8) {
+            0 => Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false },
+            // drey does not note the deletion of a plain key, so the put must find a list to replace.
+            1 | 2 => Write::Txn {
+                compare: vec![(key(LIST), Condition::Exists(true))],
+                success: [vec![BatchOp::Put { key: key(LIST), value: Bytes::new(), ttl_ms: None }], ops].concat(),
+                failure: Vec::new(),
+            },
+            _ => Write::Batch { ops },
+        }
+    }
+}
+
+impl Workload for ReturnedPops {
+    fn next(&mut self, client: usize, context: &Context<'_>) -> Option<Request> {
+        if context.ms < self.idle_until_ms[client] {
+            return None;
+        }
+        self.idle_until_ms[client] = context.ms + self.rng.below(600);
+        if !self.has_bucket {
+            let creation =
+                Write::CreateBucket { default_ttl_ms: None, max_bytes: None, if_not_exists: true, created_ms: 1 };
+            return Some(write_to(bucket(), creation));
+        }
+        let number = self.rng.next_u64();
+        Some(match self.rng.below(5) {
+            0 => write_to(bucket(), self.deletion()),
+            1 | 2 if let Some(pop) = self.pops.pop() => {
+                Request::any(Program { verb: Verb::PutBack, number }.request_with(bucket(), &pop))
+            }
+            _ => Request::any(Program { verb: Verb::PopUndelivered, number }.request(bucket())),
+        })
+    }
+
+    fn answered(&mut self, _: usize, answer: Answer<'_>, _: ReplyOrigin, _: &Context<'_>) -> Result<(), Violation> {
+        if let Some(seen) = difference(answer) {
+            return Err(Violation::new(INVARIANT, seen));
+        }
+        match within_plan(answer) {
+            Answer::Reply(Reply::Created { .. }) => self.has_bucket = true,
+            Answer::Reply(Reply::Entry(Some(pop))) if pop.value.len() == POP_BYTES => self.pops.push(pop.value.clone()),
+            Answer::Reply(_) | Answer::Refused | Answer::Unknown => {}
+            Answer::Error(_) => return Err(unexpected_reply("a request about pops", answer)),
+        }
+        Ok(())
+    }
+}
