@@ -20,9 +20,9 @@ use crate::workloads::{Answer, Context, ReplyOrigin, Request, Workload, unexpect
 
 pub(crate) const CLIENTS: usize = 3;
 const INVARIANT: &str = "an undelivered pop goes back unless its key was deleted";
-const LIST: &str = "list";
-const MARKER: &str = "marker";
-const DELETIONS: &str = "deletions";
+const LIST: &[u8] = b"list";
+const MARKER: &[u8] = b"marker";
+const DELETIONS: &[u8] = b"deletions";
 /// The size of the description of a pop.
 const POP_BYTES: usize = 5 * size_of::<u64>();
 
