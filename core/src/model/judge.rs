@@ -87,7 +87,7 @@ impl Judge {
     }
 
     /// Draws several writes, and returns the one whose outcome has been the rarest in this group so far. `aimed` counts
-    /// the outcomes that earlier calls have chosen, because a leader may refuse a write that then never reaches the log.
+    /// the outcomes that earlier calls have chosen, because a leader may refuse a write before it reaches the log.
     pub fn draw_rare_write(&self, seed: u64, names: &[BucketName], aimed: &mut Tally) -> Command {
         let dice = Dice::new(seed);
         let candidate = |_| {

@@ -27,8 +27,8 @@ kinds! {
     Batch = Write::Batch { .. } => [NoBucket, Importing, Protected, NotANumber, WrongType],
     Txn = Write::Txn { .. } => [NoBucket, Importing, Protected, NotANumber, WrongType],
     Transaction = Write::Transaction(_) | Write::Keyspace(KeyspaceWrite::Transaction { .. }) => [
-        NoBucket, Importing, NoHistory, Protected, NotANumber, WrongType, Compacted, FutureVersion, KeyNotFound, LeaseNotFound,
-        TooManyKeys
+        NoBucket, Importing, NoHistory, Protected, NotANumber, WrongType, Compacted, FutureVersion, KeyNotFound,
+        LeaseNotFound, TooManyKeys
     ],
     CreateBucket = Write::CreateBucket { .. } => [Importing, BucketExists],
     CreateWithHistory = Write::CreateWithHistory { .. } => [Importing, BucketExists],

@@ -93,10 +93,7 @@ impl Model {
     fn expect_repetition(&mut self, first: &Answer, answer: &Answer) -> Outcome {
         let is_lost = [Err(Error::reply_lost()), Err(Error::SessionExpired)].contains(answer);
         let may_be_lost = || self.has_seen_much_data() && format!("{first:?}").len() >= LARGE_REPLY_BYTES;
-        // The kept text of an error may be cut short.
-        let is_cut = matches!((first, answer), (Err(whole), Err(cut))
-            if whole.code() == cut.code() && cut.to_string().len() > ERROR_TEXT_BYTES_MAX / 2 && whole.to_string().starts_with(&cut.to_string()));
-        let agrees = first == answer || is_cut || (is_lost && may_be_lost());
+        let agrees = first == answer || is_cut_error(first, answer) || (is_lost && may_be_lost());
         self.insist(agrees, || format!("a repeated write has the reply {answer:?} instead of {first:?}"));
         Outcome::Repeated
     }
@@ -217,6 +214,13 @@ impl Model {
         }
         outcome
     }
+}
+
+/// A group keeps only the beginning of a long error.
+fn is_cut_error(first: &Answer, repeated: &Answer) -> bool {
+    let (Err(whole), Err(cut)) = (first, repeated) else { return false };
+    let kept = cut.to_string();
+    whole.code() == cut.code() && kept.len() > ERROR_TEXT_BYTES_MAX / 2 && whole.to_string().starts_with(&kept)
 }
 
 /// A write that had no room in its entry can be sent again under the same id.

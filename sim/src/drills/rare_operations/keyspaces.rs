@@ -54,8 +54,8 @@ fn incomplete_import(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.extended(ExtendedWrite::Keyspace(KeyspaceWrite::Create { created_ms: 1 })).map(drop)
 }
 
-/// The judge reads sessions on its own replica. These reads go through a shard. The second session and the lock delay of
-/// the first stay for the audit.
+/// The judge reads sessions on its own replica. These reads go through a shard. The second session and the lock
+/// delay of the first stay for the audit.
 fn sessions(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let grant = |id| {
         let session = LockSession {
