@@ -301,7 +301,11 @@ impl Applier<'_> {
             Lookup::Refused(error) => Ok(Err(error)),
             Lookup::Answered(store_key) => {
                 let kept = self.find_kept(&store_key)?;
-                reply::decode(kept).map_err(|error| damaged(&store_key, error))
+                let answer = reply::decode(kept).map_err(|error| damaged(&store_key, error))?;
+                if command.write == Write::SETTLEMENT && self.format >= corrections::SETTLEMENT_NAMES_KEPT_ERROR {
+                    return Ok(Ok(answer.unwrap_or_else(Reply::KeptError)));
+                }
+                Ok(answer)
             }
             Lookup::New if self.must_wait(command) => self.apply_write(command),
             Lookup::New => {

@@ -80,7 +80,7 @@ const ANY_WRITE: &str = "any write";
 const OF_ANY_WRITE: [Why; 5] =
     [Why::HistoryFull, Why::SessionExpired, Why::AlreadyAcknowledged, Why::TooManyUnacknowledged, Why::IdReused];
 /// The refusals that are not counted. A leader makes some before it proposes a write, and the others need the real
-/// limits, which the simulator's drills reach.
+/// limits on sizes and counts. Unit tests reach those, and the simulator's drills reach some of them.
 const UNCOUNTED: [Why; 5] = [Why::Invalid, Why::OtherGroup, Why::DefaultBucket, Why::TooLarge, Why::TooMany];
 
 fn name_of(kind: &str, outcome: Outcome) -> String {

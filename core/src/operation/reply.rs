@@ -11,6 +11,7 @@ use super::typed::{Operation, Write};
 use super::{Branch, ChangesRead, HistoryInfo, KeyHistory};
 use crate::codec::Tagged;
 use crate::disk_space::{DiskSpace, DiskSpaceLevel};
+use crate::error::Error;
 use crate::name::BucketName;
 use crate::system::Members;
 use crate::types::{GroupId, LogIndex, NodeId, ShardId, Term, Version, ViewId};
@@ -169,6 +170,8 @@ pub enum Reply {
     },
     /// The changes are not in memory, so this read must go to the store. It never leaves the shard.
     ChangesOnDisk(Box<ChangesRead>),
+    /// The reply to a settlement, if the write that it settles has failed with this error.
+    KeptError(Error),
 }
 
 impl Reply {

@@ -287,6 +287,10 @@ pub enum Write {
 }
 
 impl Write {
+    /// The write without an effect with which a node learns the outcome of another write that had the same id. It
+    /// returns the reply of that write, [`Reply::KeptError`], or [`Reply::Done`] if the id was unused.
+    pub(crate) const SETTLEMENT: Write = Write::SkipVersions { last: Version(0) };
+
     /// Returns whether it concerns the cluster, and no bucket.
     pub fn is_of_system_group(&self) -> bool {
         matches!(self, Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_))

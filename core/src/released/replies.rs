@@ -85,6 +85,7 @@ mirror! {
         | typed::Reply::Transaction { .. }
         | typed::Reply::Keyspace { .. }
         | typed::Reply::Task(_)
+        | typed::Reply::KeptError(_)
         | typed::Reply::HistoryAwaited { .. }
         | typed::Reply::ChangesOnDisk(_)) => Reply::Entry(Some(reply.to_entry())),
     }

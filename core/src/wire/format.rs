@@ -84,4 +84,6 @@ pub mod corrections {
     pub const QUOTA_REFUSAL_NOT_KEPT: u16 = 19;
     /// No comparison with a value holds for a collection.
     pub const COLLECTION_HAS_NO_VALUE: u16 = 19;
+    /// A node that settles a write can tell the kept error of that write from a refusal of the settlement.
+    pub const SETTLEMENT_NAMES_KEPT_ERROR: u16 = 19;
 }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drey_core::Version;
 use drey_core::internal::{Command, ReadOp, Write};
 use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Lease, Outcome};
-use drey_core::operation::{HistoryInfo, Moment, ReadMode, Transaction, TransactionOp};
+use drey_core::operation::{HistoryInfo, Moment, ReadMode, Transaction, TransactionOp, WriteId};
 use drey_core::placement::group_of;
 
 use super::Cluster;
@@ -20,6 +20,7 @@ pub(crate) fn write(cluster: &mut Cluster, words: &Words) {
             created_ms: 0,
             keep_ms: duration_ms(words.at(3)),
         },
+        "end-history" => Write::SetHistory { keep_ms: None },
         "compact" => Write::Compact { to: Moment::Version(Version(words.number(3))) },
         "create-keyspace" => Write::Keyspace(KeyspaceWrite::Create { created_ms: 0 }),
         "grant" => Write::Keyspace(KeyspaceWrite::Grant { id: words.number(3), ttl_ms: duration_ms(words.at(4)) }),
@@ -35,7 +36,7 @@ pub(crate) fn write(cluster: &mut Cluster, words: &Words) {
         }
         other => panic!("no write: {other}"),
     };
-    let command = Command { bucket: words.bucket(2), id: None, write };
+    let command = Command { bucket: words.bucket(2), id: words.has("repeated").then_some(WriteId::AUTOMATIC), write };
     cluster.write(words.number(1), words.deadline_ms(), command.into());
 }
 

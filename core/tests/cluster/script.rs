@@ -122,7 +122,7 @@ impl Script {
             "hold-rounds" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).rounds_held = true),
             "release-rounds" => words.numbers(1).into_iter().for_each(|id| cluster.node(id).rounds_held = false),
             "finish-rounds" => finish_rounds(cluster, words.number(1)),
-            "create-history" | "compact" | "create-keyspace" | "grant" | "put-leased" => {
+            "create-history" | "end-history" | "compact" | "create-keyspace" | "grant" | "put-leased" => {
                 histories::write(cluster, words)
             }
             "get-at" | "lease" => histories::read(cluster, words),

@@ -22,7 +22,7 @@ pub(super) mod sizes;
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Cursor, DecodeError, Tagged, tagged};
+use crate::codec::{Codec, Cursor, DecodeError, Tagged, tagged};
 use crate::error::Error;
 use crate::limits::{BUCKETS_PER_GROUP_MAX, ERROR_TEXT_BYTES_MAX, GET_MANY_KEYS_MAX, SCAN_PAGE_ENTRIES_MAX};
 use crate::machine::fields::{put_bucket_info, put_optional, take_bucket_info, take_count, take_optional};
@@ -52,6 +52,7 @@ tagged! {
         2: Histories(histories),
         3: Transaction { version, branch },
         4: Keyspace { header, outcome },
+        5: KeptError(error),
         128: HistoryAwaited { next },
         129: ChangesOnDisk(read),
     }
@@ -112,6 +113,7 @@ pub(crate) fn encode(reply: &Result<Reply, Error>, out: &mut Vec<u8>) {
             | Reply::Histories(_)
             | Reply::Transaction { .. }
             | Reply::Keyspace { .. }
+            | Reply::KeptError(_)
             | Reply::Task(_)),
         ) => {
             out.put_u8(ENTRY);
@@ -185,6 +187,22 @@ fn take_page(input: &mut Cursor) -> Result<Page, DecodeError> {
         next: take_optional(input)?.map(ViewId::here),
         more: input.bool()?,
     })
+}
+
+impl Codec for Error {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_error(self, out);
+    }
+
+    fn take(input: &mut Cursor, _: usize) -> Result<Error, DecodeError> {
+        take_error(input)
+    }
+
+    fn encoded_len(&self) -> usize {
+        let mut bytes = Vec::new();
+        put_error(self, &mut bytes);
+        bytes.len()
+    }
 }
 
 fn put_error(error: &Error, out: &mut Vec<u8>) {

@@ -507,6 +507,7 @@ pub(super) fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         | Reply::Histories(_)
         | Reply::Transaction { .. }
         | Reply::Keyspace { .. }
+        | Reply::KeptError(_)
         | Reply::Task(_) => unreachable!("`machine::reply` encodes these"),
         Reply::Status(_)
         | Reply::Changes(_)

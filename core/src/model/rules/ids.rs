@@ -101,6 +101,14 @@ impl Model {
     fn once_in_session(&mut self, command: &Command, id: WriteId, answer: &Answer) -> Outcome {
         match self.look_up(id) {
             Err(why) => self.expect_refusal(why, answer),
+            Ok(Some(first)) if self.names_kept_errors(command) => {
+                let (unwrapped, is_named) = match answer {
+                    Ok(Reply::KeptError(error)) => (Err(error.clone()), true),
+                    answer => (answer.clone(), answer.is_ok()),
+                };
+                self.insist(is_named, || format!("a settlement has the bare error {answer:?}"));
+                self.expect_repetition(&first, &unwrapped)
+            }
             Ok(Some(first)) => self.expect_repetition(&first, answer),
             Ok(None) => {
                 let outcome = self.write_and_compare(command, answer);
@@ -110,6 +118,11 @@ impl Model {
                 outcome
             }
         }
+    }
+
+    /// A bare error would tell the sender of a settlement that it must repeat the settlement.
+    fn names_kept_errors(&self, command: &Command) -> bool {
+        command.write == Write::SETTLEMENT && self.format >= corrections::SETTLEMENT_NAMES_KEPT_ERROR
     }
 
     /// Drops the replies that the client has acknowledged with this id. Returns the reply to the write

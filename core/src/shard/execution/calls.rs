@@ -27,11 +27,9 @@ use crate::placement::group_of;
 use crate::shard::Shard;
 use crate::small_limits;
 use crate::sorted::SortedMap;
-use crate::types::{GroupId, NodeId, RequestId, Term, Tick, Version};
+use crate::types::{GroupId, NodeId, RequestId, Term, Tick};
 use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_RENAMES};
 
-/// A write without an effect. No call has its reply, which is [`Reply::Done`].
-const SETTLE: Write = Write::SkipVersions { last: Version(0) };
 /// An attempt without an answer is in doubt after this time, because a message may be lost.
 const DOUBT_AFTER_MS: u64 = 5_000;
 /// A large attempt gets the time that it takes at this rate in addition.
@@ -219,7 +217,7 @@ impl Shard {
             return Err(if call.id.is_some() { Error::DeadlineExceeded } else { Error::NoLeader });
         }
         if call.id.is_some() {
-            let settle = Command { bucket: call.work.bucket().clone(), id: call.id, write: SETTLE };
+            let settle = Command { bucket: call.work.bucket().clone(), id: call.id, write: Write::SETTLEMENT };
             self.write_for(now, Purpose::Attempt(attempt), until_ms, settle);
             return Ok(Some(Awaits::Settlement));
         }
@@ -324,6 +322,7 @@ impl Shard {
                     false => calls.unsent.push(Call { id: None, ..*call }),
                 }
             }
+            (Ok(Reply::KeptError(error)), _) => self.end_call(now, *call, Err(error), out),
             (Ok(Reply::Done), _) if is_settling => {
                 sessions.release(&call.scope(), call.id.take());
                 calls.unsent.push(*call);
