@@ -8,13 +8,15 @@
 
 use std::fmt;
 
+use crate::archive::is_unfinished;
 use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, ENTRY_BYTES_MAX, HISTORY_PER_BOUND};
 use crate::machine::{BucketBound, BucketBounds};
 use crate::mutation::{Mutation, is_on};
-use crate::name::{BucketName, Key};
+use crate::name::BucketName;
+use crate::operation::LimitStatus;
+use crate::operation::key_uses::{Effect, KeyUse, UsesKeys};
 use crate::operation::typed::{Command, SpaceNeeded, Write};
-use crate::operation::{BatchOp, LimitStatus};
 use crate::small_limits;
 use crate::sorted::SortedMap;
 use crate::system::access::is_place;
@@ -249,11 +251,10 @@ pub(crate) fn check_room_for_waiters(command: &Command, nearly_full: &[BucketNam
     if !nearly_full.contains(&command.bucket) {
         return Ok(());
     }
-    let mut adds_place = matches!(&command.write, Write::Put { key, .. } if is_place(key));
-    if matches!(command.write, Write::Batch { .. } | Write::Txn { .. }) {
-        command.write.visit_ops(&mut |op| adds_place |= matches!(op, BatchOp::Put { key, .. } if is_place(key)));
-    }
-    if adds_place {
+    let adds_place = |key_use: KeyUse| {
+        matches!(key_use.effect, Effect::Put { .. }) && key_use.keys.only().is_some_and(|key| is_place(key))
+    };
+    if command.write.any_key_use(adds_place) {
         let bucket = command.bucket.as_str();
         return Err(Error::QuotaExceeded(format!("bucket {bucket:?} is too full for the waiters of a lock")));
     }
@@ -267,22 +268,19 @@ pub(crate) fn write_bytes_max(max_bytes: u64) -> u64 {
 
 /// Returns the size of the largest key and value that a write sets.
 fn largest_entry(command: &Command) -> u64 {
-    let size = |key: &Key, value: &bytes::Bytes| (key.as_bytes().len() + value.len()) as u64;
-    if let Write::Put { key, value, .. } = &command.write {
-        return size(key, value);
-    }
     let mut largest = 0;
-    command.write.visit_ops(&mut |op| {
-        if let BatchOp::Put { key, value, .. } | BatchOp::Replace { key, value } = op {
-            largest = largest.max(size(key, value));
-        }
-    });
-    largest
+    // A restore has made room for all that it writes, and counts the elements of collections in another way.
+    if !is_unfinished(&command.bucket) {
+        command.write.for_each_key_use(|key_use| largest = largest.max(key_use.entry_bytes()));
+    }
+    largest as u64
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::name::Key;
+    use crate::operation::BatchOp;
     use crate::operation::keyspace::KeyspaceWrite;
 
     const MIB: u64 = 1 << 20;

@@ -51,6 +51,11 @@
 //! - If the outcome of a write is unknown, its error says so: `no_leader` always means that nothing
 //!   was proposed.
 
+#![cfg_attr(
+    test,
+    allow(deprecated, reason = "the tests use the released operations, which shows that those still work")
+)]
+
 pub mod archive;
 mod clock_report;
 mod codec;
@@ -121,6 +126,7 @@ pub mod internal {
     pub use crate::machine::settings::{LimitsChange, Policy};
     #[cfg(feature = "mutations")]
     pub use crate::mutation::switch::set_mutation;
+    pub use crate::operation::bucket_state::{BucketState, Omission};
     pub use crate::operation::typed::{
         Change, ChangeKind, Changes, Command, Content, Entry, Operation, Page, ReadOp, Reply, Request, Write,
     };
@@ -128,7 +134,8 @@ pub mod internal {
     pub use crate::raft::LEADER_PRIORITY_DEFAULT;
     pub use crate::raft::marks::{mark_heartbeat, take_heartbeat_mark};
     pub use crate::raft::message::forged_message;
-    pub use crate::released::Reason;
+    pub use crate::released::WRITE_NAMES;
+    pub use crate::released::{Reason, names_lost_directory};
     pub use crate::replica::lag::Lag;
     pub use crate::replica::report::ReplicaReport;
     pub use crate::scheduler::cost::Cost;
@@ -143,6 +150,11 @@ pub mod internal {
     /// Users, roles and grants for keys.
     pub mod access {
         pub use crate::system::access::*;
+    }
+
+    /// What a write does with keys.
+    pub mod key_uses {
+        pub use crate::operation::key_uses::*;
     }
 
     /// Flags, sessions and locks, as Consul's API has them.

@@ -115,6 +115,11 @@ impl Version {
     pub fn of_next_epoch(self) -> Version {
         Version(((self.0 >> Self::EPOCH_BITS) + 2) << Self::EPOCH_BITS)
     }
+
+    /// Returns the version without the bits that count the writes of one epoch.
+    pub(crate) fn start_of_epoch(self) -> Version {
+        Version(self.0 >> Self::EPOCH_BITS << Self::EPOCH_BITS)
+    }
 }
 
 /// The id of a cluster, which never changes. It is shown as 32 hexadecimal digits.

@@ -118,7 +118,7 @@ pub mod transaction {
 #[doc(hidden)]
 pub mod internal {
     pub use crate::auth::last_uses::{LastUses, UseTimes};
-    pub use crate::backup::{LedGroup, RestoredIdentities, Shipped, WithIdentities};
+    pub use crate::backup::{LedGroup, RestoreReport, RestoredIdentities, Shipped, WithIdentities};
     pub use crate::extension::extend_with;
     pub use crate::files::disk_probe::does_disk_hang;
     pub use crate::memory::{MemoryPlan, spare_memory};

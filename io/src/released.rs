@@ -1,6 +1,8 @@
 //! The functions that take or return core's released operations. Each converts them, and calls the function
 //! that drey itself uses.
 
+#![allow(deprecated, reason = "these calls take the released operations")]
+
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Changes, Entry, Moment, Operation, ReadMode, ReadOp, Reply};
 use drey_core::{Error, GroupId, ShardId, Version};

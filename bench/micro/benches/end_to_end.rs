@@ -1,6 +1,8 @@
 //! Measures the latency of a put and a get on a single node, one operation at a time, including the
 //! sync.
 
+#![allow(deprecated, reason = "the benchmarks send the released operations")]
+
 mod support;
 
 use criterion::{Criterion, criterion_group, criterion_main};

@@ -4,7 +4,7 @@ use crate::collection::Part;
 use crate::error::Error;
 use crate::limits::KEY_BYTES_MAX;
 use crate::name::Key;
-use crate::operation::{BatchOp, Entry, ExtendedWrite, Write};
+use crate::operation::{BatchOp, Entry, ExtendedWrite};
 use crate::types::Version;
 
 /// The maximum size of the keys and values in a batch.
@@ -88,7 +88,8 @@ pub fn expiring_batches(entries: &[Entry], elapsed_ms: u64) -> Result<Vec<Restor
 ///
 /// # Errors
 /// If a time to live is not possible.
-pub fn loading_writes(parts: Vec<Part>, is_restore: bool) -> Result<Vec<Write>, Error> {
+#[allow(deprecated, reason = "it is released")]
+pub fn loading_writes(parts: Vec<Part>, is_restore: bool) -> Result<Vec<crate::operation::Write>, Error> {
     let (mut batches, mut bytes) = (Vec::<Vec<Part>>::new(), 0);
     for part in parts {
         let size = part.size();

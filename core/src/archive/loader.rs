@@ -58,7 +58,7 @@ impl Loader {
             // The bucket is new, so only an earlier attempt can have set any.
             Part::Functions(functions) => vec![Write::SetFunctions { former: Version(0), functions }],
             Part::Limits(limits) => vec![Write::SetLimits(limits)],
-            Part::Record(_) | Part::Identities(_) | Part::Protection => Vec::new(),
+            Part::Record(_) | Part::Identities(_) | Part::Protection | Part::Omission(_) => Vec::new(),
         };
         let commands: Vec<_> =
             writes.into_iter().map(|write| Command { bucket: self.bucket.clone(), id: None, write }).collect();

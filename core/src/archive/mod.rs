@@ -22,6 +22,7 @@
 //!   130 protection    nothing: the bucket is protected
 //!   131 limits        the limits and the policy of a bucket that was changed, as `machine::quotas::settings` describes
 //!   132 users         users and roles, as `system::access::directory` describes, in place of `identities`
+//!   133 omission       what the archive lacks of a bucket, as `operation::bucket_state` describes; between buckets
 //! entry:        flags u8 | key length u16 | key | value length u32 | value | version u64
 //!               | [remaining time to live in ms u64]
 //! cluster, program, name:  length u8 | text
@@ -89,6 +90,7 @@ const IDENTITIES: u8 = 129;
 const PROTECTION: u8 = 130;
 const LIMITS: u8 = 131;
 const USERS: u8 = 132;
+const OMISSION: u8 = 133;
 
 const HAS_TTL: u8 = 1;
 const HAS_MAX_BYTES: u8 = 1 << 1;

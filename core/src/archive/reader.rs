@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::{
     ArchiveError, ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES,
-    FUNCTIONS, HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, IDENTITIES, LIMITS, LZ4, MAGIC, OPTIONAL,
+    FUNCTIONS, HAS_MAX_BYTES, HAS_TTL, HEADER_BYTES, HISTORY, IDENTITIES, LIMITS, LZ4, MAGIC, OMISSION, OPTIONAL,
     PAYLOAD_BYTES_MAX, PROTECTION, SOURCE, Source, UNCOMPRESSED, USERS, VERSION, checksum, header,
 };
 use crate::codec::Codec;
@@ -16,6 +16,7 @@ use crate::limits::{KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::machine::settings::LimitsChange;
 use crate::name::BucketName;
 use crate::operation::Entry;
+use crate::operation::bucket_state::Omission;
 use crate::system::Identities;
 use crate::types::Version;
 
@@ -62,6 +63,9 @@ pub enum Part {
     /// The limits and the policy of the bucket.
     #[doc(hidden)]
     Limits(LimitsChange),
+    /// What the archive lacks of a bucket.
+    #[doc(hidden)]
+    Omission(Omission),
 }
 
 /// An archive that is being read.
@@ -150,7 +154,12 @@ impl<R: Read> Reader<R> {
         while let Some(part) = self.next_part()? {
             match part {
                 Part::Record(record) => return Ok(Some(record)),
-                Part::History(_) | Part::Functions(_) | Part::Identities(_) | Part::Protection | Part::Limits(_) => {}
+                Part::History(_)
+                | Part::Functions(_)
+                | Part::Identities(_)
+                | Part::Protection
+                | Part::Limits(_)
+                | Part::Omission(_) => {}
                 Part::Collections { .. } => {
                     return Err(ArchiveError::Newer("it has collections, which only `next_part` reads".to_owned()));
                 }
@@ -177,6 +186,9 @@ impl<R: Read> Reader<R> {
                     .map(Part::Limits)
                     .map(Some)
                     .map_err(|error| damaged(at, error));
+            }
+            if kind == OMISSION {
+                return Omission::from_bytes(payload).map(Part::Omission).map(Some).map_err(|error| damaged(at, error));
             }
             if matches!(kind, IDENTITIES | USERS) && self.buckets == 0 {
                 return identities(kind, payload).map(Part::Identities).map(Some).map_err(|error| damaged(at, error));

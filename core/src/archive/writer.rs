@@ -4,13 +4,16 @@ use bytes::{BufMut, Bytes};
 
 use super::{
     ArchivedBucket, BLOCK_HEADER_BYTES, BUCKET, COLLECTIONS, Count, END, END_OF_BUCKET, ENTRIES, FUNCTIONS,
-    HAS_MAX_BYTES, HAS_TTL, HISTORY, IDENTITIES, LIMITS, LZ4, PROTECTION, SOURCE, Source, UNCOMPRESSED, USERS,
-    checksum, header,
+    HAS_MAX_BYTES, HAS_TTL, HISTORY, IDENTITIES, LIMITS, LZ4, OMISSION, PROTECTION, SOURCE, Source, UNCOMPRESSED,
+    USERS, checksum, header,
 };
 use crate::codec::Codec;
 use crate::machine::settings::LimitsChange;
+use crate::operation::BucketInfo;
+use crate::operation::bucket_state::{BucketState, Omission};
 use crate::operation::typed::{Content, Entry};
 use crate::system::Identities;
+use crate::types::Version;
 
 /// If a block of this size hardly shrinks, its values are compressed or encrypted already. So many blocks after it
 /// are then stored as they are.
@@ -115,6 +118,47 @@ impl Writer {
     #[doc(hidden)]
     pub fn protection(&mut self) -> Bytes {
         self.block(PROTECTION, &[])
+    }
+
+    /// Begins a bucket, and says what the archive will lack of it. `version` is that of its group.
+    #[doc(hidden)]
+    pub fn begin_bucket(&mut self, state: &BucketState, version: Version) -> Bytes {
+        let BucketInfo { name, created_ms, default_ttl_ms, max_bytes, .. } = state.info.clone();
+        let omission = state.omission().map(|omission| self.omission(&omission)).unwrap_or_default();
+        [omission, self.bucket(&ArchivedBucket { name, created_ms, version, default_ttl_ms, max_bytes })]
+            .concat()
+            .into()
+    }
+
+    /// Says what the archive lacks of a bucket.
+    #[doc(hidden)]
+    pub fn omission(&mut self, omission: &Omission) -> Bytes {
+        self.block(OMISSION, &omission.to_bytes())
+    }
+
+    /// Ends a bucket with all that it has apart from its keys. Every kind of backup goes through here.
+    #[doc(hidden)]
+    pub fn finish_bucket(&mut self, state: &BucketState, functions: Option<&[u8]>) -> Bytes {
+        let BucketState {
+            info,
+            is_protected,
+            policy,
+            // The caller has read them.
+            has_functions: _,
+            // The parts of the history have these.
+            history: _,
+            history_yields: _,
+            leases: _,
+            leases_max: _,
+            // The omission names these.
+            import: _,
+            lacks_keys: _,
+        } = state;
+        let mut blocks = Vec::from_iter(functions.map(|functions| self.functions(functions)));
+        blocks.extend(is_protected.then(|| self.protection()));
+        blocks.extend(policy.as_ref().map(|it| self.limits(it.with_limits(info.default_ttl_ms, info.max_bytes))));
+        blocks.push(self.end_bucket());
+        blocks.concat().into()
     }
 
     /// Ends the bucket.

@@ -122,6 +122,22 @@ impl<'a> Edit<'a> {
     }
 }
 
+/// Returns the size of the largest element that encoded edits store.
+pub(crate) fn largest_element_in(edits: &Bytes) -> usize {
+    let mut input = Fields { record: edits, position: 0 };
+    let mut largest = 0;
+    while let Ok((_, edit)) = Edit::decode(edits, &mut input) {
+        largest = largest.max(match edit {
+            Edit::Put(_, cell) => cell.key.len() + cell.value.len(),
+            Edit::Change(change) => change.value.map_or(0, |value| change.key.len() + value.len()),
+            Edit::Scored(element) => element.len(),
+            Edit::Patch(patch) => patch.bytes.len(),
+            Edit::Remove(_) | Edit::RemoveKey(_) => 0,
+        });
+    }
+    largest
+}
+
 impl Head {
     /// Returns the value that the edit replaces.
     pub(super) fn apply(

@@ -50,6 +50,7 @@ pub use crate::machine::Failure;
 use crate::small_limits;
 use change::Change;
 use edit::Edit;
+pub(crate) use edit::largest_element_in;
 use field_expiry::Clock;
 use head::Head;
 use internal::HELD_BYTES_MAX;

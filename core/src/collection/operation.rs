@@ -225,6 +225,11 @@ impl<'a> Operation<'a> {
         iter::from_fn(move || Some(self.program.slice_ref(input.string().ok()?)))
     }
 
+    /// Returns the size of its largest argument.
+    pub(crate) fn largest_element(&self) -> usize {
+        self.arguments().map(|argument| argument.len()).max().unwrap_or(0)
+    }
+
     /// Runs the operation, and adds to the bytes that its program has popped. It refuses all cases that only its
     /// command handles. The changes of the collection must then be dropped.
     pub(crate) fn run<P: Pages>(&self, target: &mut Collection<P>, popped_bytes: &mut usize) -> Result<Returned> {

@@ -18,10 +18,15 @@ impl From<Vec<Part>> for Parts {
 }
 
 impl Parts {
-    /// Fails if a list is longer than a replica reads.
-    /// Returns the parts.
+    /// Returns the parts. Fails if a list is longer than a replica reads.
     pub fn decode(&self) -> Result<Vec<Part>, Error> {
         Vec::from_bytes(self.0.clone()).map_err(|error| Error::invalid(format!("the parts cannot be read: {error}")))
+    }
+
+    /// Decodes one part after the other, up to the first one that cannot be read.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = Part> {
+        let mut input = Cursor::new(self.0.clone());
+        (0..input.u32().unwrap_or_default()).map_while(move |_| Part::take(&mut input, 1).ok())
     }
 
     pub(crate) fn count(&self) -> u32 {

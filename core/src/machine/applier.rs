@@ -101,6 +101,8 @@ pub(super) struct Applier<'a> {
 pub(super) enum NewValue<'a> {
     /// It replaces what is stored.
     Put(&'a ValueRecord),
+    /// The same for a write that keeps the time to live of the key, and so also its lease.
+    Updated(&'a ValueRecord),
     /// The same with a lease, or 0, in a bucket with history.
     Leased(&'a ValueRecord, u64),
     /// The same with its attributes.
@@ -114,7 +116,10 @@ pub(super) enum NewValue<'a> {
 impl NewValue<'_> {
     pub(super) fn recent_kind(self, key: Bytes) -> RecentKind {
         match self {
-            NewValue::Put(record) | NewValue::Leased(record, _) | NewValue::Whole(record, ..) => {
+            NewValue::Put(record)
+            | NewValue::Updated(record)
+            | NewValue::Leased(record, _)
+            | NewValue::Whole(record, ..) => {
                 let (value, content) = record.shown();
                 RecentKind::put(key, value, record.expiry_ms, content)
             }
@@ -200,8 +205,9 @@ impl<'a> Applier<'a> {
     }
 
     pub(super) fn target<'n>(&self, name: &'n BucketName) -> Result<TargetBucket<'n>, Error> {
-        let (bucket, history) = (self.machine.bucket(name)?, self.machine.histories.get(name));
-        let clock_ms = super::imports::frozen_ms(&self.machine.imports, name).unwrap_or(self.machine.clock_ms());
+        let (bucket, history) = (self.machine.bucket(name)?, self.machine.buckets.histories.get(name));
+        let clock_ms =
+            super::imports::frozen_ms(&self.machine.buckets.imports, name).unwrap_or(self.machine.clock_ms());
         Ok(TargetBucket {
             name,
             data_version: bucket.data_version(),
@@ -291,7 +297,10 @@ impl<'a> Applier<'a> {
             Lineage::first(version)
         };
         let new = match new {
-            NewValue::Put(record) | NewValue::Leased(record, _) | NewValue::Whole(record, ..) => Some(record),
+            NewValue::Put(record)
+            | NewValue::Updated(record)
+            | NewValue::Leased(record, _)
+            | NewValue::Whole(record, ..) => Some(record),
             NewValue::Delete | NewValue::Expire => None,
         };
         // A head comes here only for another time to live.

@@ -256,7 +256,6 @@ impl Applier<'_> {
         self.sweep_hashes(due_hashes, swept)?;
         // Garbage goes faster than the commands can make pages.
         self.remove_garbage(compacted + *entry_bytes / COMMAND_BYTES_PER_PAGE)?;
-        self.write_histories();
         self.compact_histories(compacted.max(2 * self.recorder.count))?;
         if is_last_piece {
             self.discard_pieces();
@@ -287,7 +286,7 @@ impl Applier<'_> {
     /// Returns whether this entry has no room for a write. Its refusal is not kept, so that it can
     /// be repeated.
     fn must_wait(&self, command: &Command) -> bool {
-        (self.recorder.is_full() && self.machine.histories.contains_key(&command.bucket))
+        (self.recorder.is_full() && self.machine.buckets.histories.contains_key(&command.bucket))
             || (self.has_bounds() && self.replies.are_full_for(&command.bucket))
     }
 

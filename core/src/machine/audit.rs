@@ -3,14 +3,15 @@
 //!
 //! Each kind of record needs a rule here. One without a rule is a finding.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use crate::machine::buckets::Aspect;
 use crate::machine::history::{History, Past};
 use crate::machine::keys::{
     KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
-    KIND_HISTORY, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, StoreRange,
+    KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, StoreRange,
 };
 use crate::machine::record::{Bucket, StoredRecord, ValueHeader, ValueRecord};
 use crate::machine::rounds::links::ROUNDS_KEPT;
@@ -57,18 +58,22 @@ impl Machine {
         })?;
         let mut audit = Audit { unexplained, findings: Vec::new() };
         // A start loads all of these, and `differs_from_store` compares them.
-        for kind in [KIND_BUCKET, KIND_HISTORY, KIND_MEMBERS, KIND_SESSION, KIND_FORMER_NAMES, KIND_DROPPED] {
+        for kind in [KIND_BUCKET, KIND_MEMBERS, KIND_SESSION, KIND_FORMER_NAMES, KIND_DROPPED] {
             audit.take_range(generation.kind_range(kind));
         }
         let rounds = audit.take_range(generation.kind_range(KIND_ROUND)).len() as u64;
         audit.ensure(rounds <= ROUNDS_KEPT, || format!("{rounds} rounds are kept"));
         let pieces = audit.take_range(generation.kind_range(KIND_PIECE)).len();
         audit.ensure(pieces == 0, || format!("{pieces} pieces of an abandoned write remain"));
-        for (name, bucket) in self.buckets.iter() {
+        for (name, bucket) in self.buckets.records.iter() {
             self.audit_bucket(reader, name, bucket, &mut audit)?;
         }
-        let orphans: BTreeSet<_> = self.histories.keys().filter(|name| !self.buckets.contains_key(name)).collect();
-        audit.ensure(orphans.is_empty(), || format!("these histories have no bucket: {orphans:?}"));
+        for aspect in Aspect::DEPENDENT {
+            for name in self.buckets.with(aspect) {
+                audit.ensure(self.buckets.records.contains_key(name), || format!("{aspect:?} of {name} has no bucket"));
+                audit.require(&generation.key(&[&[aspect.kind()], &name.as_bytes()[..]].concat()), "a bucket");
+            }
+        }
         let stray = audit.unexplained.first_key_value().map(|(key, _)| {
             let has_rule = matches!(
                 generation.suffix(key),
@@ -88,7 +93,7 @@ impl Machine {
         audit: &mut Audit,
     ) -> Result<(), StoreError> {
         let (generation, data_version) = (self.generation(), bucket.data_version());
-        let history = self.histories.get(name);
+        let history = self.buckets.histories.get(name);
         // The past states of a history have the keys that the bucket has lost at once.
         for former in history.into_iter().flat_map(History::former_data_versions) {
             audit.take_range(generation.numbered_range(KIND_DATA, former));
@@ -111,7 +116,7 @@ impl Machine {
         // Any other entry of the index is of a value that a blind put has replaced. It goes when it is due.
         for (entry, _) in audit.take_range(index.range()) {
             let is_awaited = index.read(&entry).is_some_and(|(expiry_ms, _)| expiry_ms > self.clock_ms());
-            audit.ensure(is_awaited || self.imports.contains_key(name), || {
+            audit.ensure(is_awaited || self.buckets.imports.contains_key(name), || {
                 format!("{name:?} keeps the expired \"{}\"", entry.escape_ascii())
             });
         }
@@ -119,18 +124,6 @@ impl Machine {
         if let Some(heap) = self.heaps.get(&data_version) {
             audit.ensure(heap.garbage == 0, || format!("{name:?} keeps unused pages: {heap:?}"));
             audit.take_range(generation.numbered_range(KIND_HEAP, data_version));
-        }
-        if self.with_functions.contains(name) {
-            audit.require(&generation.functions(name), "a bucket with functions");
-        }
-        if self.imports.contains_key(name) {
-            audit.require(&generation.import(name), "a bucket that is importing");
-        }
-        if self.policy(name).is_some() {
-            audit.require(&generation.policy(name), "a bucket with a policy");
-        }
-        if self.is_protected(name) {
-            audit.require(&generation.protected(name), "a protected bucket");
         }
         let Some(history) = history else { return Ok(()) };
         let past = Past {

@@ -54,7 +54,7 @@ impl Machine {
 
     fn is_transaction_in_memory(&self, store: &dyn Read, command: &Command) -> bool {
         let Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) = &command.write else { return false };
-        let bucket = self.buckets.get(&command.bucket).filter(|bucket| bucket.max_bytes.is_none());
+        let bucket = self.buckets.records.get(&command.bucket).filter(|bucket| bucket.max_bytes.is_none());
         let Some(bucket) = bucket.filter(|bucket| !self.heaps.contains_key(&bucket.data_version())) else {
             return false;
         };
@@ -76,9 +76,9 @@ impl Machine {
     fn is_blind_put(&self, command: &Command) -> bool {
         // A time to live needs the old expiry, a bound the old size, and a history the old value.
         // That may also be a collection.
-        let bucket = self.buckets.get(&command.bucket);
+        let bucket = self.buckets.records.get(&command.bucket);
         matches!(command.write, Write::Put { ttl_ms: None, condition: None, return_previous: false, .. })
-            && !self.histories.contains_key(&command.bucket)
+            && !self.buckets.histories.contains_key(&command.bucket)
             && bucket.is_some_and(|bucket| !self.heaps.contains_key(&bucket.data_version()))
             && bucket.is_some_and(|bucket| bucket.default_ttl_ms.is_none() && bucket.max_bytes.is_none())
             && (!command.id.is_some_and(|id| self.may_be_retry(id)) || is_on(Mutation::RetryCountsAsBlind))

@@ -4,14 +4,13 @@
 //! They are no keys. So they stay when the bucket is emptied, and neither its size, its history nor its
 //! watchers have them.
 
-use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
 use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::machine::applier::{Applier, Failure, Outcome};
-use crate::machine::keys::KIND_FUNCTIONS;
 use crate::machine::record::{ValueRecord, damaged};
 use crate::machine::{Catalog, Machine};
 use crate::name::BucketName;
@@ -29,31 +28,17 @@ pub(super) fn validate(functions: &Bytes) -> Result<(), Error> {
     }
 }
 
-/// Checks a record, and returns its bucket. `name` is the part of its key behind the kind.
-pub(crate) fn check_functions_record(name: &[u8], record: Bytes) -> Result<BucketName, DecodeError> {
+pub(super) fn check_functions_record(record: Bytes) -> Result<(), DecodeError> {
     let ValueRecord { expiry_ms, is_head, value, .. } = ValueRecord::decode(record)?;
-    let is_valid = !name.is_empty() && expiry_ms.is_none() && !is_head && validate(&value).is_ok();
-    let name = BucketName::new(Bytes::copy_from_slice(name)).ok().filter(|_| is_valid);
-    name.ok_or(DecodeError("a bad record of functions"))
+    let is_valid = expiry_ms.is_none() && !is_head && validate(&value).is_ok();
+    if is_valid { Ok(()) } else { Err(DecodeError("a bad record of functions")) }
 }
 
 impl Machine {
     /// Returns whether a bucket has functions.
     #[doc(hidden)]
     pub fn has_functions(&self, name: &BucketName) -> bool {
-        self.with_functions.contains(name)
-    }
-
-    pub(super) fn load_functions(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
-        let (generation, mut loaded) = (self.generation(), Vec::new());
-        let (start, end) = generation.kind_range(KIND_FUNCTIONS);
-        reader.scan(&start, &end, false, &mut |key, record| {
-            let name = check_functions_record(&generation.suffix(&key)[1..], record);
-            loaded.push(name.map_err(|error| damaged(&key, error)));
-            ControlFlow::Continue(())
-        })?;
-        self.with_functions = loaded.into_iter().collect::<Result<_, _>>()?;
-        Ok(())
+        self.buckets.with_functions.contains(name)
     }
 }
 
@@ -81,7 +66,7 @@ impl Applier<'_> {
 
     /// Gives a bucket the functions of another one in place of its own.
     pub(super) fn move_functions(&mut self, from: &BucketName, to: &BucketName) -> Result<(), StoreError> {
-        let has_any = self.machine.with_functions.contains(from);
+        let has_any = self.machine.buckets.with_functions.contains(from);
         let record = has_any.then(|| self.find_kept(&self.machine.generation().functions(from))).transpose()?;
         self.put_functions(from, None);
         self.put_functions(to, record);
@@ -89,14 +74,12 @@ impl Applier<'_> {
     }
 
     pub(super) fn put_functions(&mut self, name: &BucketName, record: Option<Bytes>) {
-        let is_changed = match record {
-            Some(_) => {
-                self.machine.with_functions.insert(name.unshared());
-                true
-            }
-            None => self.machine.with_functions.remove(name),
-        };
-        if is_changed {
+        if record.is_some() || self.machine.has_functions(name) {
+            let with_functions = Arc::make_mut(&mut self.machine.buckets.with_functions);
+            match record {
+                Some(_) => with_functions.insert(name.unshared()),
+                None => with_functions.remove(name),
+            };
             self.put_record(self.machine.generation().functions(name), record);
         }
     }

@@ -11,11 +11,9 @@ use bytes::Bytes;
 use super::applier::{Applier, Failure, Outcome};
 use super::evaluator::{Conditional, Evaluated};
 use super::history::History;
-use super::keys::KIND_IMPORT;
-use super::record::{damaged, read_kind};
 use super::writes::collections::{validate_edits, validate_load};
 use super::{Catalog, Machine};
-use crate::codec::{Codec, DecodeError};
+use crate::codec::Codec;
 use crate::error::Error;
 use crate::mutation::ExtraMutation;
 use crate::name::BucketName;
@@ -23,7 +21,6 @@ use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::replication::{ETCD, Import, ImportInfo, ReplicationStep, Token};
 use crate::operation::typed::{Command, Entry, Reply, Write};
 use crate::sorted::SortedMap;
-use crate::store::{Read, StoreError};
 use crate::wire::format::FORMAT_WITH_FORKS;
 
 const SOURCE_BYTES_MAX: usize = 512;
@@ -55,14 +52,6 @@ pub(super) fn validate(token: Token, step: &ReplicationStep) -> Result<(), Error
     }
 }
 
-/// Checks a record. `name` is the part of its key behind the kind.
-pub(crate) fn check_import_record(name: &[u8], record: &[u8]) -> Result<(BucketName, Import), DecodeError> {
-    match BucketName::new(Bytes::copy_from_slice(name)) {
-        Ok(bucket) if !name.is_empty() => Ok((bucket, Import::from_bytes(Bytes::copy_from_slice(record))?)),
-        _ => Err(DecodeError("a bad record of an import")),
-    }
-}
-
 /// Returns the time at which expiry has stopped in a bucket.
 pub(super) fn frozen_ms(imports: &Imports, name: &BucketName) -> Option<u64> {
     let began_ms = imports.get(name)?.began_ms;
@@ -70,28 +59,22 @@ pub(super) fn frozen_ms(imports: &Imports, name: &BucketName) -> Option<u64> {
 }
 
 impl Machine {
-    pub(super) fn load_imports(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
-        let generation = self.generation();
-        let check = |(key, record): (Bytes, Bytes)| {
-            check_import_record(&generation.suffix(&key)[1..], &record).map_err(|error| damaged(&key, error))
-        };
-        let imports = read_kind(reader, generation, KIND_IMPORT)?.into_iter().map(check);
-        self.imports = Arc::new(imports.collect::<Result<_, _>>()?);
-        self.pause_expiry();
-        Ok(())
-    }
-
-    fn pause_expiry(&mut self) {
-        self.due.paused = self.imports.keys().filter_map(|name| Some(self.buckets.get(name)?.data_version())).collect();
+    pub(super) fn pause_expiry(&mut self) {
+        self.due.paused = self
+            .buckets
+            .imports
+            .keys()
+            .filter_map(|name| Some(self.buckets.records.get(name)?.data_version()))
+            .collect();
     }
 
     fn is_importing_keyspace(&self, name: &BucketName) -> bool {
-        self.histories.get(name).and_then(History::import).is_some()
+        self.buckets.histories.get(name).and_then(History::import).is_some()
     }
 
     /// Fails if a bucket is importing.
     pub(super) fn check_writable(&self, name: &BucketName) -> Result<(), Error> {
-        match self.imports.get(name) {
+        match self.buckets.imports.get(name) {
             Some(import) => Err(import.refusal(name)),
             None if self.is_importing_keyspace(name) => Err(Error::importing(name, ETCD)),
             None => Ok(()),
@@ -99,24 +82,24 @@ impl Machine {
     }
 
     pub(super) fn staged_copy_of(&self, name: &BucketName) -> Option<BucketName> {
-        let found = self.imports.iter().find(|(_, import)| import.staged_for.as_ref() == Some(name));
+        let found = self.buckets.imports.iter().find(|(_, import)| import.staged_for.as_ref() == Some(name));
         found.map(|(copy, _)| copy.clone())
     }
 }
 
 impl Catalog {
     pub(crate) fn import(&self, name: &BucketName) -> Option<&Import> {
-        self.imports.get(name)
+        self.buckets.imports.get(name)
     }
 
     pub(crate) fn frozen_ms(&self, name: &BucketName) -> Option<u64> {
-        frozen_ms(&self.imports, name)
+        frozen_ms(&self.buckets.imports, name)
     }
 
     /// Lists the imports of the group. Only that of `asked` has its progress.
     pub(crate) fn list_imports(&self, asked: &BucketName, clock_ms: u64) -> Reply {
-        let mut imports = Imports::clone(&self.imports);
-        for (name, history) in self.histories.iter().filter(|(_, history)| history.import().is_some()) {
+        let mut imports = Imports::clone(&self.buckets.imports);
+        for (name, history) in self.buckets.histories.iter().filter(|(_, history)| history.import().is_some()) {
             let before_format_18 =
                 || Import { source: ETCD.to_owned(), seen_ms: history.last.clock_ms, ..Import::default() };
             imports.entry(name.clone()).or_insert_with(before_format_18);
@@ -160,7 +143,7 @@ impl Applier<'_> {
 
     pub(super) fn replicate(&mut self, name: &BucketName, token: Token, step: &ReplicationStep) -> Outcome {
         self.machine.bucket(name)?;
-        let mut import = self.machine.imports.get(name).cloned().unwrap_or_default();
+        let mut import = self.machine.buckets.imports.get(name).cloned().unwrap_or_default();
         let is_current = match step {
             ReplicationStep::Claim { former, .. } => import.token.claim == *former,
             ReplicationStep::Heartbeat | ReplicationStep::End => import.token.claim == token.claim,
@@ -221,15 +204,7 @@ impl Applier<'_> {
             return Err(Error::protected(name).into());
         }
         self.drop_staged_copy(name)?;
-        let bucket = *self.machine.bucket(name)?;
-        self.create_bucket(copy, None, bucket.max_bytes, false, bucket.created_ms)?;
-        self.put_policy(copy, self.machine.policy(name).cloned());
-        if let Some(history) = self.machine.histories.get(name) {
-            self.set_history(copy, Some(history.keep_ms))?;
-        }
-        let staged = Import { staged_for: Some(name.unshared()), progress: Bytes::new(), ..import.clone() };
-        self.put_import(copy, Some(staged));
-        Ok(())
+        self.copy_aspects(name, copy, import)
     }
 
     fn swap(&mut self, name: &BucketName, staged: Option<BucketName>) -> Result<(), Failure> {
@@ -253,7 +228,7 @@ impl Applier<'_> {
 
     /// Ends the import of a bucket, if it has one.
     pub(super) fn end_import(&mut self, name: &BucketName) -> Result<(), Failure> {
-        if self.machine.imports.contains_key(name) {
+        if self.machine.buckets.imports.contains_key(name) {
             self.drop_staged_copy(name)?;
             self.put_import(name, None);
         }
@@ -269,10 +244,10 @@ impl Applier<'_> {
         Ok(())
     }
 
-    fn put_import(&mut self, name: &BucketName, import: Option<Import>) {
+    pub(super) fn put_import(&mut self, name: &BucketName, import: Option<Import>) {
         let import = import.map(|import| Import { seen_ms: self.machine.clock_ms(), ..import });
         self.put_record(self.machine.generation().import(name), import.as_ref().map(Import::to_bytes));
-        let imports = Arc::make_mut(&mut self.machine.imports);
+        let imports = Arc::make_mut(&mut self.machine.buckets.imports);
         match import {
             Some(import) => imports.insert(name.unshared(), import),
             None => imports.remove(name),

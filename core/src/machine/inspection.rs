@@ -116,7 +116,7 @@ impl Machine {
     /// Reads the whole state.
     pub(crate) fn contents(&self, reader: &dyn Read) -> Result<plain::State, Failure> {
         let mut buckets = OrdMap::new();
-        for (name, bucket) in self.buckets.iter() {
+        for (name, bucket) in self.buckets.records.iter() {
             buckets.insert(name.clone(), self.bucket_contents(reader, name, bucket)?);
         }
         Ok(plain::State {
@@ -141,7 +141,7 @@ impl Machine {
             keys: read_all(keys, pages)?,
             history: self.past_of(reader, name).map(|past| past.contents(pages)).transpose()?,
             functions: self.catalog().functions(reader, name)?.map(|entry| (entry.version, entry.value)),
-            protection: self.protected.get(name).map(|protection| match protection {
+            protection: self.buckets.protected.get(name).map(|protection| match protection {
                 Protection::AllKeys => plain::Protection::AllKeys,
                 Protection::NearlyAllKeys => plain::Protection::NearlyAllKeys,
             }),
@@ -152,7 +152,7 @@ impl Machine {
                 step: policy.step,
                 is_resumed: Note::default(),
             }),
-            import: self.imports.get(name).cloned(),
+            import: self.buckets.imports.get(name).cloned(),
             had_collections: Note::default(),
         })
     }
@@ -164,9 +164,9 @@ impl Machine {
     fn past_of<'a>(&'a self, reader: &'a dyn Read, name: &BucketName) -> Option<Past<'a>> {
         Some(Past {
             reader,
-            history: self.histories.get(name)?,
+            history: self.buckets.histories.get(name)?,
             generation: self.generation(),
-            data_version: self.buckets.get(name)?.data_version(),
+            data_version: self.buckets.records.get(name)?.data_version(),
             clock_ms: self.clock_ms(),
             walls_ahead_ms: 0,
             has_chains: true,
@@ -192,7 +192,7 @@ impl Machine {
         key: Option<&Bytes>,
         kind: Kind,
     ) -> Result<Collection<StoredPages<'a>>, Failure> {
-        let bucket = self.buckets.get(name).copied().unwrap_or_default();
+        let bucket = self.buckets.records.get(name).copied().unwrap_or_default();
         let pages = self.pages_of(reader, &bucket);
         let keys = Keys::current(reader, self.generation().data(bucket.data_version()), 0);
         let record = key.map(|key| keys.get(key)).transpose()?.flatten();
@@ -207,7 +207,7 @@ impl Machine {
             self.recent_changes.want_previous();
         }
         let watch = |(name, history): (&BucketName, &History)| (name.clone(), RecentChanges::after(history.version()));
-        self.watched_histories = self.histories.iter().map(watch).collect();
+        self.watched_histories = self.buckets.histories.iter().map(watch).collect();
     }
 
     /// Returns the changes since [`Machine::watch_everything`], which was called at `version`: those of the
@@ -219,7 +219,7 @@ impl Machine {
             lists.push((None, events(&self.recent_changes, None)));
         }
         for (name, recent) in self.watched_histories.iter() {
-            let id = self.histories[name].id;
+            let id = self.buckets.histories[name].id;
             lists.push((Some((name.clone(), id)), events(recent, Some(id))));
         }
         lists

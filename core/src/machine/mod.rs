@@ -22,6 +22,7 @@
 //! - `history` keeps and reads the past of buckets.
 //! - `imports` makes a bucket the replica of another store.
 //! - `protection` refuses to drop or empty a protected bucket.
+//! - `buckets` owns all that belongs to a bucket apart from its keys.
 //! - `read` and `scan` answer reads.
 //! - `feed` has the changes for watchers.
 //! - `audit` finds records that nothing refers to, for the simulator.
@@ -38,6 +39,7 @@ mod applier;
 mod apply;
 mod audit;
 mod blind_writes;
+mod buckets;
 pub(crate) mod choices;
 mod collections;
 mod digest;
@@ -86,19 +88,17 @@ pub use state::Machine;
 
 pub use applier::Failure;
 pub(crate) use apply::Replies as TypedReplies;
+pub(crate) use buckets::Aspect;
 pub(crate) use collections::{
     ElementScan, LoggedReplies, LoggedRound, StoredPages, check_heap_record, deletions, visit_parts,
 };
 pub(crate) use feed::{RecentChange, Watch};
 pub(crate) use fields::{put_key, take_bucket, take_key};
-pub(crate) use functions::check_functions_record;
 pub(crate) use history::{
     Export, Histories, History, PastScan, check_changes_record, check_replaced_record, steps_with_walls_ahead,
 };
-pub(crate) use imports::check_import_record;
 pub(crate) use keyspace::check_lease_record;
 pub(crate) use pending::{MemoryBounds, Writable};
-pub(crate) use protection::check_protection_record;
 pub(crate) use read::Catalog;
 pub(crate) use record::{Meta, ValueRecord};
 pub(crate) use sessions::records::SessionRecord;

@@ -11,11 +11,11 @@ use bytes::Bytes;
 use crate::codec::DecodeError;
 use crate::error::Error;
 use crate::machine::applier::{Applier, Failure, Outcome};
-use crate::machine::keys::{DataPrefix, KIND_PROTECTED};
-use crate::machine::record::{damaged, read_kind};
+use crate::machine::keys::DataPrefix;
 use crate::machine::{Catalog, Machine};
 use crate::mutation::ExtraMutation;
 use crate::name::{BucketName, KeyRange};
+use crate::operation::key_uses::UsesKeys;
 use crate::operation::typed::{Command, Reply, Write};
 use crate::store::{Read, StoreError};
 use crate::wire::format::FORMAT_WITH_FORKS;
@@ -37,6 +37,11 @@ pub(crate) enum Protection {
 }
 
 impl Protection {
+    pub(super) fn decode(record: &[u8]) -> Result<Protection, DecodeError> {
+        let found = [Protection::AllKeys, Protection::NearlyAllKeys].into_iter().find(|it| it.record() == record);
+        found.ok_or(DecodeError("a bad mark of a protected bucket"))
+    }
+
     fn record(self) -> Bytes {
         Bytes::from_static(if self == Protection::AllKeys { &[] } else { &[1] })
     }
@@ -52,15 +57,6 @@ struct Amount {
 impl Amount {
     fn reaches(self, limit: Amount) -> bool {
         self.keys >= limit.keys || self.bytes >= limit.bytes
-    }
-}
-
-/// Checks a record, and returns its content. `name` is the part of its key behind the kind.
-pub(crate) fn check_protection_record(name: &[u8], record: &[u8]) -> Result<(BucketName, Protection), DecodeError> {
-    let protection = [Protection::AllKeys, Protection::NearlyAllKeys].into_iter().find(|it| it.record() == record);
-    match (BucketName::new(Bytes::copy_from_slice(name)), protection) {
-        (Ok(bucket), Some(protection)) if !name.is_empty() => Ok((bucket, protection)),
-        _ => Err(DecodeError("a bad mark of a protected bucket")),
     }
 }
 
@@ -80,17 +76,7 @@ impl Machine {
     /// Returns whether a bucket is protected.
     #[doc(hidden)]
     pub fn is_protected(&self, name: &BucketName) -> bool {
-        self.protected.contains_key(name)
-    }
-
-    pub(super) fn load_protected(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
-        let generation = self.generation();
-        let check = |(key, record): (Bytes, Bytes)| {
-            check_protection_record(&generation.suffix(&key)[1..], &record).map_err(|error| damaged(&key, error))
-        };
-        let names = read_kind(reader, generation, KIND_PROTECTED)?.into_iter().map(check);
-        self.protected = Arc::new(names.collect::<Result<_, _>>()?);
-        Ok(())
+        self.buckets.protected.contains_key(name)
     }
 }
 
@@ -119,8 +105,8 @@ fn complement(ranges: &[KeyRange]) -> Vec<KeyRange> {
 impl Catalog {
     /// Returns the protected buckets of the group, without counting their keys.
     pub(crate) fn protected_buckets(&self) -> Reply {
-        let describe = |name| Some(self.buckets.get(name)?.describe(name, self.group));
-        Reply::Buckets(self.protected.keys().filter_map(describe).collect())
+        let describe = |name| Some(self.buckets.records.get(name)?.describe(name, self.group));
+        Reply::Buckets(self.buckets.protected.keys().filter_map(describe).collect())
     }
 }
 
@@ -128,12 +114,12 @@ impl Applier<'_> {
     /// Refuses a transaction even if its conditions would choose another branch.
     pub(super) fn check_unprotected(&self, command: &Command) -> Result<(), Failure> {
         let name = &command.bucket;
-        let Some(protection) = self.machine.protected.get(name) else { return Ok(()) };
+        let Some(protection) = self.machine.buckets.protected.get(name) else { return Ok(()) };
         let data = self.machine.generation().data(self.machine.bucket(name)?.data_version());
         let mut destroys = Ok(matches!(command.write, Write::DropBucket { .. } | Write::RenameBucket { .. }));
         let mut ranges = Vec::new();
-        command.visit_deleted_ranges(&mut |range| {
-            if matches!(destroys, Ok(false)) {
+        command.write.for_each_key_use(|key_use| {
+            if let (Some(range), Ok(false)) = (key_use.removed_range(), &destroys) {
                 destroys = if has_all_keys(range) { Ok(true) } else { self.would_empty(&data, range) };
                 ranges.extend((*protection == Protection::NearlyAllKeys).then(|| range.clone()));
             }
@@ -195,12 +181,12 @@ impl Applier<'_> {
     pub(super) fn protect(&mut self, name: &BucketName, is_protected: bool) -> Outcome {
         self.machine.bucket(name)?;
         let newest = if self.format >= FORMAT_WITH_FORKS { Protection::NearlyAllKeys } else { Protection::AllKeys };
-        let present = self.machine.protected.get(name).copied();
+        let present = self.machine.buckets.protected.get(name).copied();
         // A new leader may not know the cluster's format yet, and must not weaken a protection.
         let wanted = is_protected.then(|| present.filter(|it| *it == Protection::NearlyAllKeys).unwrap_or(newest));
         let applied = present != wanted && (is_protected || !ExtraMutation::ProtectionStays.is_on());
         if applied {
-            let protected = Arc::make_mut(&mut self.machine.protected);
+            let protected = Arc::make_mut(&mut self.machine.buckets.protected);
             match wanted {
                 Some(protection) => protected.insert(name.unshared(), protection),
                 None => protected.remove(name),

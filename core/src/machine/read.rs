@@ -1,14 +1,13 @@
 //! Reads of a state: single keys, descriptions of buckets, the members.
 
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use crate::error::Error;
 use crate::limits::{BYTES_COUNTED_MAX, GET_MANY_KEYS_MAX, KEYS_COUNTED_MAX, REPLY_BYTES_MAX};
 use crate::machine::applier::Failure;
+use crate::machine::buckets::Buckets;
 use crate::machine::deletions::Deletions;
-use crate::machine::history::Histories;
 use crate::machine::keys::{DataPrefix, Generation};
 use crate::machine::keyspace::{KeyCounts, LeaseTimes};
 use crate::machine::record::{Bucket, StoredRecord, ValueHeader, ValueRecord, damaged};
@@ -36,13 +35,9 @@ pub(crate) struct Catalog {
     pub(super) version: Version,
     pub(crate) clock_ms: u64,
     pub(super) generation: Generation,
-    pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
-    pub(super) histories: Arc<Histories>,
-    pub(super) protected: Arc<SortedMap<BucketName, super::protection::Protection>>,
-    pub(super) policies: Arc<super::quotas::settings::Policies>,
+    pub(super) buckets: Buckets,
     /// The sizes above which the reserves of full buckets begin, by data version.
     reserves: SortedMap<Version, u64>,
-    pub(super) imports: Arc<super::imports::Imports>,
     pub(super) key_counts: KeyCounts,
     pub(super) walls_ahead_ms: i64,
     /// The sizes of the buckets with a bound, by data version.
@@ -62,12 +57,8 @@ impl Machine {
             version: self.version(),
             clock_ms: self.clock_ms(),
             generation: self.generation(),
-            buckets: Arc::clone(&self.buckets),
-            histories: Arc::clone(&self.histories),
-            protected: Arc::clone(&self.protected),
-            policies: Arc::clone(&self.policies),
+            buckets: self.buckets.clone(),
             reserves: self.sizes.reserves(),
-            imports: Arc::clone(&self.imports),
             key_counts: self.key_counts.clone(),
             walls_ahead_ms: self.meta.stamp.walls_ahead_ms,
             sizes: self.sizes.counted(),
@@ -94,7 +85,7 @@ impl Catalog {
     }
 
     pub(crate) fn list_buckets(&self, reader: &dyn Read, prefix: &str) -> Answer {
-        let names: Vec<_> = self.buckets.iter().filter(|(name, _)| name.as_str().starts_with(prefix)).collect();
+        let names: Vec<_> = self.buckets.records.iter().filter(|(name, _)| name.as_str().starts_with(prefix)).collect();
         let share = names.len().max(1);
         let mut buckets = Vec::with_capacity(names.len());
         for (name, bucket) in names {
@@ -105,8 +96,9 @@ impl Catalog {
 
     /// Lists the buckets with a maximum size or a history, without reading the store.
     pub(crate) fn growing_buckets(&self) -> Reply {
-        let is_growing = |name, bucket: &Bucket| bucket.max_bytes.is_some() || self.histories.get(name).is_some();
-        let growing = self.buckets.iter().filter(|(name, bucket)| is_growing(*name, bucket));
+        let is_growing =
+            |name, bucket: &Bucket| bucket.max_bytes.is_some() || self.buckets.histories.get(name).is_some();
+        let growing = self.buckets.records.iter().filter(|(name, bucket)| is_growing(*name, bucket));
         let describe = |(name, bucket): (&BucketName, &Bucket)| BucketInfo {
             bytes_estimate: self.bounded_size(name).unwrap_or_default(),
             ..bucket.describe(name, self.group)
@@ -130,22 +122,25 @@ impl Catalog {
     }
 
     pub(crate) fn bucket(&self, name: &BucketName) -> Result<&Bucket, Error> {
-        self.buckets.get(name).ok_or_else(|| Error::BucketNotFound(name.to_string()))
+        self.buckets.records.get(name).ok_or_else(|| Error::BucketNotFound(name.to_string()))
     }
 
     /// Returns the size of a bucket that has a bound and is fully counted.
     pub(crate) fn bounded_size(&self, name: &BucketName) -> Option<u64> {
-        self.sizes.get(&self.buckets.get(name)?.data_version()).copied()
+        self.sizes.get(&self.buckets.records.get(name)?.data_version()).copied()
     }
 
     /// Returns the size that a bucket had when it last accepted new data, or got new limits.
     pub(crate) fn accepted_size(&self, name: &BucketName) -> Option<u64> {
-        self.reserves.get(&self.buckets.get(name)?.data_version()).copied()
+        self.reserves.get(&self.buckets.records.get(name)?.data_version()).copied()
     }
 
     /// Returns the time up to which expired keys do not exist, even if the store still has them.
     pub(super) fn hidden_ms(&self, name: &BucketName) -> u64 {
-        self.histories.get(name).map_or(self.frozen_ms(name).unwrap_or(self.clock_ms), |history| history.hidden_ms)
+        self.buckets
+            .histories
+            .get(name)
+            .map_or(self.frozen_ms(name).unwrap_or(self.clock_ms), |history| history.hidden_ms)
     }
 
     pub(super) fn data_of(&self, name: &BucketName) -> Result<DataPrefix, Error> {
@@ -227,7 +222,7 @@ impl Catalog {
         let clock_ms = clock_ms.max(self.clock_ms);
         let mut entry = header.entry(key.as_bytes().clone(), value, clock_ms);
         if header.lineage.deleting_lease() != 0
-            && let Some(history) = self.histories.get(bucket)
+            && let Some(history) = self.buckets.histories.get(bucket)
         {
             entry.ttl_ms =
                 Some(LeaseTimes::of(history, self.generation).ttl_ms(reader, header.lineage.lease, clock_ms)?);

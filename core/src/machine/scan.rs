@@ -120,7 +120,7 @@ impl Catalog {
         let data = self.data_of(bucket)?;
         let (start, end) = data.range(range);
         let wanted = (limit > 0).then_some(limit);
-        let version = self.histories.get(bucket).map_or(self.version, |history| history.version());
+        let version = self.buckets.histories.get(bucket).map_or(self.version, |history| history.version());
         let (group, clock_ms) = (self.group, self.hidden_ms(bucket));
         Ok(Scan { group, start, end, prefix_len: data.len(), reverse, keys_only, wanted, version, clock_ms })
     }

@@ -10,14 +10,14 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::codec::DecodeError;
 use crate::error::Error;
+use crate::machine::buckets::{Aspect, Buckets};
 use crate::machine::collections::{Heap, Prepared};
 use crate::machine::deletions::Deletions;
 use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History, Schedule};
 use crate::machine::keys::{
-    self, Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES,
-    KIND_FUNCTIONS, KIND_HEAP, KIND_HISTORY, KIND_IMPORT, KIND_LEASES, KIND_PIECE, KIND_PROTECTED, KIND_REPLACED,
-    KIND_ROUND, KIND_SESSION, StoreRange,
+    self, Generation, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP, KIND_LEASES,
+    KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, StoreRange,
 };
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
@@ -47,9 +47,7 @@ pub struct Machine {
     /// The newest format of a cluster that this program can read.
     pub(super) format: u16,
     pub(super) meta: Meta,
-    /// Views share them.
-    pub(super) buckets: Arc<BTreeMap<BucketName, Bucket>>,
-    pub(super) histories: Arc<Histories>,
+    pub(super) buckets: Buckets,
     pub(super) schedule: Schedule,
     /// The number of histories that have ended since the start. One that has just begun leaves no other trace.
     pub(crate) ended_histories: u64,
@@ -74,10 +72,6 @@ pub struct Machine {
     pub(super) key_counts: KeyCounts,
     /// The record with the names of former keyspaces.
     pub(super) former_names: Option<Bytes>,
-    pub(super) with_functions: SortedSet<BucketName>,
-    pub(super) protected: Arc<SortedMap<BucketName, super::protection::Protection>>,
-    pub(super) policies: Arc<super::quotas::settings::Policies>,
-    pub(super) imports: Arc<super::imports::Imports>,
     /// A restore applies no further command once this bucket has this version. No replica has one.
     pub(crate) halt: Option<(BucketName, Version)>,
     pub(super) pieces: StagedPieces,
@@ -114,17 +108,12 @@ impl Machine {
             groups,
             format: FORMAT,
             meta: Meta::read(reader, group)?.unwrap_or_default(),
-            buckets: Arc::default(),
-            histories: Arc::default(),
+            buckets: Buckets::default(),
             schedule: Schedule::default(),
             ended_histories: 0,
             watched_histories: SortedMap::new(),
             key_counts: KeyCounts::default(),
             former_names: None,
-            with_functions: SortedSet::new(),
-            protected: Arc::default(),
-            policies: Arc::default(),
-            imports: Arc::default(),
             halt: None,
             pieces: StagedPieces::default(),
             has_rounds: false,
@@ -142,8 +131,8 @@ impl Machine {
             long_work: 0,
         };
         machine.recent_changes = RecentChanges::after(machine.meta.version);
-        machine.buckets = Arc::new(machine.first_buckets());
-        machine.load_buckets(reader)?;
+        machine.buckets = Buckets::of_records(machine.first_buckets());
+        machine.buckets.load(Aspect::Record, reader, machine.generation())?;
         machine.load_dropped(reader)?;
         machine.find_leftovers(reader)?;
         machine.load_rest(reader)?;
@@ -194,16 +183,6 @@ impl Machine {
         buckets
     }
 
-    fn load_buckets(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
-        let records = read_kind(reader, self.generation(), KIND_BUCKET)?;
-        for (key, value) in records {
-            let name = &self.generation().suffix(&key)[1..];
-            let (name, bucket) = Bucket::decode_named(name, value).map_err(|error| damaged(&key, error))?;
-            self.buckets_mut().insert(name, bucket);
-        }
-        Ok(())
-    }
-
     fn load_dropped(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
         let generation = self.generation();
         for (key, _) in read_kind(reader, generation, KIND_DROPPED)? {
@@ -218,21 +197,17 @@ impl Machine {
     /// Loads the histories, the sessions, the members and the next expiry times. This is also the
     /// second step after [`Machine::replace`].
     pub(crate) fn load_rest(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
-        for (key, record) in read_kind(reader, self.generation(), KIND_HISTORY)? {
-            let history = History::decode_named(&self.generation().suffix(&key)[1..], record);
-            Arc::make_mut(&mut self.histories).extend([history.map_err(|error| damaged(&key, error))?]);
+        for aspect in Aspect::DEPENDENT {
+            self.buckets.load(aspect, reader, self.generation())?;
         }
-        self.schedule = Schedule::of(&self.histories);
+        self.schedule = Schedule::of(&self.buckets.histories);
         self.former_names = reader.get(&self.generation().key(&[KIND_FORMER_NAMES]))?;
         self.sizes = Sizes::uncounted(self.bounded_data_versions(), self.generation());
         (self.sessions, self.idempotency) = sessions::load(reader, self.generation())?;
-        let created = self.buckets.values().map(|bucket| bucket.data_version());
+        let created = self.buckets.records.values().map(|bucket| bucket.data_version());
         self.due = NextExpiries::load(reader, self.generation(), created)?;
         self.load_heaps(reader)?;
-        self.load_functions(reader)?;
-        self.load_protected(reader)?;
-        self.load_policies(reader)?;
-        self.load_imports(reader)?;
+        self.pause_expiry();
         self.load_pieces(reader)?;
         self.has_rounds = !read_kind(reader, self.generation(), KIND_ROUND)?.is_empty();
         self.load_members(reader)
@@ -260,12 +235,12 @@ impl Machine {
 
     /// Returns a bucket, or the error that it does not exist.
     pub(super) fn bucket(&self, name: &BucketName) -> Result<&Bucket, Error> {
-        self.buckets.get(name).ok_or_else(|| Error::BucketNotFound(name.to_string()))
+        self.buckets.records.get(name).ok_or_else(|| Error::BucketNotFound(name.to_string()))
     }
 
     /// Returns the name of the bucket whose keys have this data version.
     pub(super) fn name_of(&self, data_version: Version) -> Option<BucketName> {
-        let found = self.buckets.iter().find(|(_, bucket)| bucket.data_version() == data_version);
+        let found = self.buckets.records.iter().find(|(_, bucket)| bucket.data_version() == data_version);
         found.map(|(name, _)| name.clone())
     }
 
@@ -287,7 +262,7 @@ impl Machine {
 
     pub(crate) fn has_halted(&self) -> bool {
         let has_arrived = |(name, version): &(BucketName, Version)| {
-            self.buckets.contains_key(name) && self.version_of(name) >= *version
+            self.buckets.records.contains_key(name) && self.version_of(name) >= *version
         };
         self.halt.as_ref().is_some_and(has_arrived)
     }
@@ -337,20 +312,20 @@ impl Machine {
 
     /// Returns the version of a bucket: its own if it has history, or else the group's.
     pub fn version_of(&self, name: &BucketName) -> Version {
-        self.histories.get(name).map_or(self.meta.version, History::version)
+        self.buckets.histories.get(name).map_or(self.meta.version, History::version)
     }
 
     pub(crate) fn shared_buckets(&self) -> &Arc<BTreeMap<BucketName, Bucket>> {
-        &self.buckets
+        &self.buckets.records
     }
 
     pub(crate) fn histories(&self) -> &Arc<Histories> {
-        &self.histories
+        &self.buckets.histories
     }
 
     /// Keeps the recent changes of a bucket from now on, if it has history.
     pub(crate) fn watch_history(&mut self, name: &BucketName) {
-        if let Some((name, history)) = self.histories.get_key_value(name) {
+        if let Some((name, history)) = self.buckets.histories.get_key_value(name) {
             self.watched_histories.entry(name.clone()).or_insert_with(|| RecentChanges::after(history.version()));
         }
     }
@@ -366,28 +341,28 @@ impl Machine {
 
     /// Returns the data versions of a bucket's keys: the current one, and those in its history.
     pub(super) fn data_versions(&self, name: &BucketName, bucket: &Bucket) -> impl Iterator<Item = Version> + use<'_> {
-        let former = self.histories.get(name).into_iter().flat_map(History::former_data_versions);
+        let former = self.buckets.histories.get(name).into_iter().flat_map(History::former_data_versions);
         former.chain([bucket.data_version()])
     }
 
     /// Returns the ranges of the store with all that belongs to buckets: keys, histories, pieces and rounds.
     pub(super) fn bucket_ranges(&self) -> Vec<StoreRange> {
         let (generation, mut ranges) = (self.generation(), Vec::new());
-        for data_version in self.buckets.iter().flat_map(|(name, bucket)| self.data_versions(name, bucket)) {
+        for data_version in self.buckets.records.iter().flat_map(|(name, bucket)| self.data_versions(name, bucket)) {
             ranges.extend([KIND_DATA, KIND_EXPIRY].map(|kind| generation.numbered_range(kind, data_version)));
         }
-        for history in self.histories.values() {
+        for history in self.buckets.histories.values() {
             ranges.extend([KIND_CHANGES, KIND_REPLACED].map(|kind| generation.numbered_range(kind, history.id)));
             ranges.extend(history.keyspace.0.map(|_| generation.numbered_range(KIND_LEASES, history.id)));
         }
         ranges.extend(self.heaps.keys().map(|data_version| generation.numbered_range(KIND_HEAP, *data_version)));
         // Even an empty range would change where a scrub ends its parts, unlike older versions.
-        ranges.extend((!self.histories.is_empty()).then(|| generation.kind_range(KIND_HISTORY)));
-        ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
-        ranges.extend(self.with_functions.first().map(|_| generation.kind_range(KIND_FUNCTIONS)));
-        ranges.extend(self.protected.first_key_value().map(|_| generation.kind_range(KIND_PROTECTED)));
-        ranges.extend((!self.policies.is_empty()).then(|| generation.kind_range(keys::KIND_POLICY)));
-        ranges.extend(self.imports.first_key_value().map(|_| generation.kind_range(KIND_IMPORT)));
+        for aspect in Aspect::DEPENDENT {
+            ranges.extend(self.buckets.range_of(aspect, generation));
+            if aspect == Aspect::History {
+                ranges.extend(self.former_names.as_ref().map(|_| generation.kind_range(KIND_FORMER_NAMES)));
+            }
+        }
         ranges.extend((!self.pieces.is_empty()).then(|| generation.kind_range(KIND_PIECE)));
         ranges.extend(self.has_rounds.then(|| generation.kind_range(KIND_ROUND)));
         ranges
@@ -395,11 +370,11 @@ impl Machine {
 
     /// Returns the buckets by name.
     pub fn buckets(&self) -> &BTreeMap<BucketName, Bucket> {
-        &self.buckets
+        &self.buckets.records
     }
 
     pub(super) fn buckets_mut(&mut self) -> &mut BTreeMap<BucketName, Bucket> {
-        Arc::make_mut(&mut self.buckets)
+        Arc::make_mut(&mut self.buckets.records)
     }
 
     /// Returns the generation of the state in the store.
@@ -424,24 +399,19 @@ impl Machine {
     /// is left to the purge. [`Machine::load_rest`] must follow.
     pub(crate) fn replace(&mut self, meta: Meta, buckets: BTreeMap<BucketName, Bucket>) -> WriteSet {
         self.meta = meta;
-        self.buckets = Arc::new(self.first_buckets());
+        self.buckets = Buckets::of_records(self.first_buckets());
         self.buckets_mut().extend(buckets);
         self.dropped.clear();
         self.sessions = Sessions::default();
         self.idempotency = IdempotencyKeys::default();
         self.due = NextExpiries::default();
         self.sizes = Sizes::default();
-        self.histories = Arc::default();
         self.schedule = Schedule::default();
         self.watched_histories.clear();
         self.heaps.clear();
         self.forget_prepared();
         self.key_counts = KeyCounts::default();
         self.former_names = None;
-        self.with_functions.clear();
-        self.protected = Arc::default();
-        self.policies = Arc::default();
-        self.imports = Arc::default();
         self.pieces = StagedPieces::default();
         self.purge = PurgePosition::at_start();
         self.recent_changes = RecentChanges::after(self.meta.version);
@@ -492,7 +462,7 @@ impl Machine {
         if let Some(members) = &self.members {
             add(&members.encode());
         }
-        for (name, bucket) in self.buckets.iter() {
+        for (name, bucket) in self.buckets.records.iter() {
             add(name.as_bytes());
             add(&bucket.encode());
         }

@@ -15,13 +15,9 @@ impl Machine {
         let same = [
             ("what is applied", self.meta == stored.meta),
             ("the buckets", self.buckets == stored.buckets),
-            ("the histories", self.histories == stored.histories),
             ("the schedule of the histories", self.schedule == stored.schedule),
             ("the former keyspaces", self.former_names == stored.former_names),
-            ("the protected buckets", self.protected == stored.protected),
-            ("the policies of buckets", self.policies == stored.policies),
-            ("the imports", self.imports == stored.imports && self.due.paused == stored.due.paused),
-            ("the buckets with functions", self.with_functions == stored.with_functions),
+            ("where expiry is paused", self.due.paused == stored.due.paused),
             ("the staged pieces", self.pieces == stored.pieces),
             ("the rounds", self.has_rounds == stored.has_rounds),
             ("the dropped buckets", self.dropped == stored.dropped),
@@ -42,7 +38,7 @@ impl Machine {
         while stored.needs_count() {
             stored.count_some(reader, u64::MAX)?;
         }
-        for bucket in self.buckets.values() {
+        for bucket in self.buckets.records.values() {
             let (known, counted) = (self.sizes.of(bucket), stored.sizes.of(bucket));
             if known.is_some() && known != counted {
                 return Ok(Some(format!("the size of {bucket:?}, which is {counted:?} and not {known:?}")));
@@ -52,6 +48,6 @@ impl Machine {
     }
 
     fn has_data_version(&self, version: Version) -> bool {
-        self.buckets.values().any(|bucket| bucket.data_version() == version)
+        self.buckets.records.values().any(|bucket| bucket.data_version() == version)
     }
 }

@@ -42,11 +42,15 @@ kinds! {
     SetHistory = Write::SetHistory { .. } => [NoBucket, Importing, HistoryWithCollections, HistoryHasLeases],
     Compact = Write::Compact { .. } => [NoBucket, Importing, NoHistory, Compacted, FutureVersion, Restoring],
     Replay = Write::Replay { .. } => [NoBucket, Importing, BadReplay],
-    CreateKeyspace = Write::Keyspace(KeyspaceWrite::Create { .. }) => [Importing, NoHistory],
+    CreateKeyspace = Write::Keyspace(KeyspaceWrite::Create { .. } | KeyspaceWrite::CreateYielding { .. }) => [
+        Importing, NoHistory
+    ],
     CompactKeyspace = Write::Keyspace(KeyspaceWrite::Compact { .. }) => [
         NoBucket, Importing, NoHistory, Compacted, FutureVersion, Restoring
     ],
-    ImportKeyspace = Write::Keyspace(KeyspaceWrite::Import { .. }) => [NoBucket, Importing, NoHistory, BadImportStep],
+    ImportKeyspace = Write::Keyspace(KeyspaceWrite::Import { .. }) => [
+        NoBucket, Importing, NoHistory, BadImportStep, Protected
+    ],
     Grant = Write::Keyspace(KeyspaceWrite::Grant { .. }) => [NoBucket, Importing, NoHistory, LeaseExists],
     GrantSession = Write::Keyspace(KeyspaceWrite::GrantSession { .. }) => [NoBucket, Importing, NoHistory, LeaseExists],
     Renew = Write::Keyspace(KeyspaceWrite::Renew { .. }) => [NoBucket, Importing, NoHistory],

@@ -86,6 +86,8 @@ impl Reads<'_> {
         self.listed(protected, |bucket| bucket.protection.is_some())?;
         self.listed(growing, |bucket| bucket.max_bytes.is_some() || bucket.history.is_some())?;
 
+        self.states()?;
+
         let Reply::Entries(entries) = self.read(policies)? else { return Err(unexpected("policies")) };
         let found = entries
             .into_iter()
@@ -95,6 +97,43 @@ impl Reads<'_> {
             bucket.policy.as_ref().map(|policy| (name.as_bytes().clone(), Some((policy.evicts, policy.evicted_keys))))
         });
         compare("the policies", &found.collect::<Vec<_>>(), &expected.collect())
+    }
+
+    fn states(&mut self) -> Result<(), String> {
+        let read = ReadOp::States { bucket: self.name.clone(), is_of_group: true };
+        let Reply::States(states) = self.read(read)? else { return Err(unexpected("states")) };
+        let model = &self.judge.model;
+        for (name, bucket) in &model.state.buckets {
+            let found = states.iter().find(|state| state.info.name == *name).map(|state| {
+                let evicts = state.policy.as_ref().map(|policy| policy.evicts);
+                let marks = [state.has_functions, state.is_protected, state.import.is_some(), state.history_yields];
+                (
+                    state.info.max_bytes,
+                    state.history.map(|it| it.version),
+                    evicts,
+                    state.leases,
+                    state.lacks_keys,
+                    marks,
+                )
+            });
+            let keyspace = model.keyspace(name);
+            let import = keyspace.and_then(|keyspace| keyspace.import);
+            let expected = (
+                bucket.max_bytes,
+                bucket.history.as_ref().map(|history| history.version),
+                bucket.policy.as_ref().map(|policy| policy.evicts),
+                keyspace.map_or(0, |keyspace| keyspace.leases.len() as u64),
+                import.is_some_and(|import| import.complete.is_none()),
+                [
+                    bucket.functions.is_some(),
+                    bucket.protection.is_some(),
+                    bucket.import.is_some() || import.is_some(),
+                    keyspace.is_some_and(|keyspace| keyspace.yields),
+                ],
+            );
+            compare(&format!("the state of {name}"), &found.unwrap_or_default(), &expected)?;
+        }
+        Ok(())
     }
 
     fn keys(&mut self, bucket: &Bucket) -> Result<(), String> {
@@ -133,7 +172,7 @@ impl Reads<'_> {
         let key = self.generator.key();
         let value = model.get(self.name, key.as_bytes()).unwrap_or_default();
         let expected = Reply::Entry(value.map(|value| model.entry_for_reads(self.name, key.as_bytes(), &value)));
-        compare("a get", &self.read(ReadOp::Get { bucket: self.name.clone(), key })?, &expected)
+        compare("a get", &self.read(ReadOp::get(self.name.clone(), key))?, &expected)
     }
 
     /// drey may end a scan early, if it says that there is more. A query that it ends early names its rest.
@@ -202,7 +241,8 @@ impl Reads<'_> {
         while let Some(first) = from {
             let outcome = self.read_keyspace(KeyspaceRead::Sessions { from: first })?;
             let Outcome::Sessions { sessions, next, index } = outcome else { return Err(unexpected(outcome)) };
-            compare("the index of the sessions", &index, &keyspace.session_index())?;
+            let epoch_start = self.judge.model.version_of(self.name).start_of_epoch();
+            compare("the index of the sessions", &index, &(epoch_start.0 + keyspace.lease_events()))?;
             found.extend(sessions);
             from = next;
         }

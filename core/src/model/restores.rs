@@ -155,7 +155,7 @@ impl Judge {
                 (bucket.default_ttl_ms, bucket.max_bytes.is_some(), bucket.protection.is_some()),
                 bucket.policy.as_ref().map(|policy| (policy.evicts, policy.had_default_ttl)),
                 bucket.functions.as_ref().map(|(_, code)| code.clone()),
-                bucket.history.as_ref().map(|history| history.keep_ms),
+                bucket.history.as_ref().map(|history| (history.keep_ms, history.yields())),
             )
         };
         compare("its settings", &settings(restored), &settings(archived))?;

@@ -186,6 +186,8 @@ pub(crate) struct Keyspace {
     /// For each key whose session has ended, the lease that stands for its lock delay, and the delay's end.
     pub lock_delays: OrdMap<Bytes, (u64, u64)>,
     pub import: Option<ImportState>,
+    /// Its history gives up its oldest changes when it is full, and refuses no write.
+    pub yields: bool,
     /// No lease ends while an import or a restore writes the keyspace.
     pub is_paused: bool,
     /// No lease ends before this time, so that holders can renew after an election or a pause.

@@ -6,9 +6,11 @@
 //! These types are released, so they cannot grow. drey itself uses those of the same names in
 //! `internal`, which this folder defines. The bytes and the effect of each write are in `machine::writes`.
 
+pub(crate) mod bucket_state;
 mod changes;
 mod entry;
 mod history;
+pub(crate) mod key_uses;
 pub mod keyspace;
 pub(crate) mod needs;
 mod owner;
@@ -30,6 +32,7 @@ pub use transaction::{
 };
 pub use write::{BatchOp, Condition, WriteId};
 
+#[allow(deprecated, reason = "it is released")]
 pub use crate::released::{
     Change, ChangeKind, Changes, Command, Entry, ExtendedRead, ExtendedReply, ExtendedWrite, Operation, Page, ReadOp,
     Reply, Request, Write,

@@ -1,7 +1,9 @@
 //! What each operation needs. No match here has a default arm, so a new operation does not compile until
-//! it has stated all of this. The format that a write needs is in `machine::writes::format`.
+//! it has stated all of this. The format that a write needs is in `machine::writes::format`, and its keys are in
+//! [`super::key_uses`].
 
 use super::BatchOp;
+use super::key_uses::{Keys, Reading, UsesKeys};
 use super::keyspace::{ImportStep, KeyspaceWrite};
 use super::typed::{Operation, ReadOp, Write};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
@@ -52,9 +54,9 @@ impl Write {
             | Write::Keyspace(Of::Transaction { .. }) => "txn",
             Write::DeleteRange { .. } => "delete_range",
             Write::OpenSession => "open_session",
-            Write::CreateBucket { .. } | Write::CreateWithHistory { .. } | Write::Keyspace(Of::Create { .. }) => {
-                "create_bucket"
-            }
+            Write::CreateBucket { .. }
+            | Write::CreateWithHistory { .. }
+            | Write::Keyspace(Of::Create { .. } | Of::CreateYielding { .. }) => "create_bucket",
             Write::DropBucket { .. } => "drop_bucket",
             Write::RenameBucket { .. } => "rename_bucket",
             Write::SkipVersions { .. } => "skip_versions",
@@ -88,7 +90,9 @@ impl Write {
             | Write::SetHistory { .. }
             | Write::Compact { .. }
             | Write::Replay { .. }
-            | Write::Keyspace(Of::Create { .. } | Of::Compact { .. } | Of::Import { .. }) => Some(Permission::Admin),
+            | Write::Keyspace(Of::Create { .. } | Of::CreateYielding { .. } | Of::Compact { .. } | Of::Import { .. }) => {
+                Some(Permission::Admin)
+            }
             Write::Put { .. }
             | Write::Delete { .. }
             | Write::Expire { .. }
@@ -140,14 +144,14 @@ impl Write {
             | Write::CreateWithHistory { .. }
             | Write::Replay { .. }
             | Write::SetFunctions { .. }
-            | Write::Keyspace(Of::Create { .. }) => SpaceNeeded::OnDisk,
+            | Write::Keyspace(Of::Create { .. } | Of::CreateYielding { .. }) => SpaceNeeded::OnDisk,
             Write::Put { .. } | Write::Load { .. } | Write::Keyspace(Of::Grant { .. } | Of::GrantSession { .. }) => {
                 SpaceNeeded::InBucket
             }
             Write::Batch { .. }
             | Write::Txn { .. }
             | Write::Transaction(_)
-            | Write::Keyspace(Of::Transaction { .. }) => in_bucket_if(self.any_op(BatchOp::adds_data)),
+            | Write::Keyspace(Of::Transaction { .. }) => in_bucket_if(self.any_key_use(|key_use| key_use.adds_data())),
             Write::Edits(edits) | Write::Replicate { step: ReplicationStep::Edit { edits, .. }, .. } => {
                 in_bucket_if(edits.adds_data)
             }
@@ -198,7 +202,7 @@ impl Write {
             | Write::Load { .. }
             | Write::Replicate { .. }
             | Write::SetFunctions { .. }
-            | Write::Keyspace(Of::Create { .. } | Of::Compact { .. } | Of::Import { .. })
+            | Write::Keyspace(Of::Create { .. } | Of::CreateYielding { .. } | Of::Compact { .. } | Of::Import { .. })
             | Write::Keyspace(
                 Of::Grant { .. }
                 | Of::GrantSession { .. }
@@ -212,46 +216,15 @@ impl Write {
     /// Returns the keys whose stored values its reply may have.
     pub fn returned_keys(&self) -> Vec<Key> {
         let mut keys = Vec::new();
-        match self {
-            Write::Put { key, return_previous: true, .. } | Write::Delete { key, return_previous: true, .. } => {
-                keys.push(key.clone());
-            }
-            _ => self.visit_ops(&mut |op| {
-                if let BatchOp::Get { key } = op {
-                    keys.push(key.clone());
+        // The transaction of a keyspace limits its own reply.
+        if !matches!(self, Write::Keyspace(_)) {
+            self.for_each_key_use(|key_use| {
+                if let (Keys::One(key), Reading::Returned) = (key_use.keys, key_use.reading) {
+                    keys.push(Key::unchecked(key.clone()));
                 }
-            }),
+            });
         }
         keys
-    }
-
-    /// Visits the operations on keys that a batch or any branch of a transaction may apply.
-    pub(crate) fn visit_ops(&self, visit: &mut dyn FnMut(&BatchOp)) {
-        match self {
-            Write::Batch { ops } => ops.iter().for_each(visit),
-            Write::Txn { success, failure, .. } => success.iter().chain(failure).for_each(visit),
-            Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
-                transaction.batch_ops().iter().for_each(visit);
-            }
-            _ => {}
-        }
-    }
-
-    pub(crate) fn any_op(&self, test: impl Fn(&BatchOp) -> bool) -> bool {
-        let mut found = false;
-        self.visit_ops(&mut |op| found |= test(op));
-        found
-    }
-}
-
-impl BatchOp {
-    pub(super) fn adds_data(&self) -> bool {
-        match self {
-            BatchOp::Put { .. } | BatchOp::Replace { .. } | BatchOp::Append { .. } | BatchOp::Increment { .. } => true,
-            BatchOp::Delete { .. } | BatchOp::DeleteRange { .. } | BatchOp::Expire { .. } | BatchOp::Get { .. } => {
-                false
-            }
-        }
     }
 }
 
@@ -260,9 +233,7 @@ impl ReadOp {
     pub fn bucket(&self) -> Option<&BucketName> {
         match self {
             ReadOp::Get { bucket, .. }
-            | ReadOp::GetUpTo { bucket, .. }
             | ReadOp::GetMany { bucket, .. }
-            | ReadOp::GetManyUpTo { bucket, .. }
             | ReadOp::Scan { bucket, .. }
             | ReadOp::DescribeBucket { bucket }
             | ReadOp::GetAt { bucket, .. }
@@ -275,9 +246,10 @@ impl ReadOp {
             | ReadOp::Imports { bucket }
             | ReadOp::Policies { bucket }
             | ReadOp::Growing { bucket }
+            | ReadOp::States { bucket, .. }
             | ReadOp::Elements { bucket, .. }
             | ReadOp::Keyspace { bucket, .. } => Some(bucket),
-            ReadOp::Changes(read) | ReadOp::ChangesUpTo(read) | ReadOp::StoredChanges(read) => Some(&read.bucket),
+            ReadOp::Changes { read, .. } | ReadOp::StoredChanges(read) => Some(&read.bucket),
             // The permission was checked when the view was opened, and a list has only the buckets
             // that its reader may see.
             ReadOp::ScanNext { .. }
@@ -292,12 +264,10 @@ impl ReadOp {
     /// reads of its shard.
     fn reply_bytes_max(&self) -> usize {
         let least = match self {
-            ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Histories { .. } => 0,
-            ReadOp::ScanEnd { .. } | ReadOp::Members | ReadOp::ChangesEnd => 0,
+            ReadOp::Get { .. } | ReadOp::Histories { .. } => 0,
+            ReadOp::ScanEnd { .. } | ReadOp::Members | ReadOp::ChangesEnd | ReadOp::States { .. } => 0,
             ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => 0,
-            ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
-                keys.len() * MISSING_KEY_BYTES
-            }
+            ReadOp::GetMany { keys, .. } | ReadOp::GetAt { keys, .. } => keys.len() * MISSING_KEY_BYTES,
             ReadOp::Keyspace { read, .. } if read.is_small() => 0,
             ReadOp::Scan { .. }
             | ReadOp::ScanAt { .. }
@@ -306,7 +276,7 @@ impl ReadOp {
             | ReadOp::Export { .. }
             | ReadOp::Elements { .. }
             | ReadOp::Keyspace { .. } => SCAN_PAGE_BYTES_MAX,
-            ReadOp::Changes(read) | ReadOp::ChangesUpTo(read) | ReadOp::StoredChanges(read) => read.bytes_max,
+            ReadOp::Changes { read, .. } | ReadOp::StoredChanges(read) => read.bytes_max,
             ReadOp::Functions { .. } => ENTRY_BYTES_MAX,
             // These count keys, which is slow.
             ReadOp::ListBuckets { .. } | ReadOp::DescribeBucket { .. } => REPLY_BYTES_MAX,
@@ -348,8 +318,8 @@ mod tests {
         assert_eq!(bytes(ReadOp::DescribeBucket { bucket: bucket.clone() }), REPLY_BYTES_MAX);
         assert_eq!(bytes(ReadOp::ListBuckets { prefix: String::new() }), REPLY_BYTES_MAX);
         let keys = |count| vec![Key::new("missing").expect("a key"); count];
-        let many = ReadOp::GetMany { bucket: bucket.clone(), keys: keys(GET_MANY_KEYS_MAX) };
+        let many = ReadOp::get_many(bucket.clone(), keys(GET_MANY_KEYS_MAX));
         assert!(bytes(many) > SCAN_PAGE_BYTES_MAX);
-        assert_eq!(bytes(ReadOp::GetMany { bucket, keys: keys(10) }), 10 * MISSING_KEY_BYTES);
+        assert_eq!(bytes(ReadOp::get_many(bucket, keys(10))), 10 * MISSING_KEY_BYTES);
     }
 }

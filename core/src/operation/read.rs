@@ -15,17 +15,9 @@ use crate::types::{Version, ViewId};
 /// All reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ReadOp {
-    /// Reads one key. Returns [`Reply::Entry`].
+    /// Reads one key. Returns [`Reply::Entry`], or [`Reply::TooLarge`] if that has more than `bytes_max` bytes. So a
+    /// caller can limit its memory without knowing the size of the value.
     Get {
-        /// The bucket.
-        bucket: BucketName,
-        /// The key.
-        key: Key,
-    },
-    /// Reads one key, if its entry has at most `bytes_max` bytes. Returns [`Reply::Entry`] or
-    /// [`Reply::TooLarge`], so that a caller can limit its memory without knowing the size of the
-    /// value.
-    GetUpTo {
         /// The bucket.
         bucket: BucketName,
         /// The key.
@@ -33,16 +25,9 @@ pub enum ReadOp {
         /// The maximum size of the key and its value.
         bytes_max: usize,
     },
-    /// Reads several keys from one state. Returns [`Reply::Entries`].
+    /// Reads several keys from one state. Returns [`Reply::Entries`], or [`Reply::TooLarge`] if they have more than
+    /// `bytes_max` bytes.
     GetMany {
-        /// The bucket.
-        bucket: BucketName,
-        /// The keys, at most [`crate::limits::GET_MANY_KEYS_MAX`].
-        keys: Vec<Key>,
-    },
-    /// Reads several keys from one state, if their entries have at most `bytes_max` bytes. Returns
-    /// [`Reply::Entries`] or [`Reply::TooLarge`].
-    GetManyUpTo {
         /// The bucket.
         bucket: BucketName,
         /// The keys, at most [`crate::limits::GET_MANY_KEYS_MAX`].
@@ -91,9 +76,12 @@ pub enum ReadOp {
     ///
     /// The mode must be [`ReadMode::Local`], except to find out where a watch begins: without
     /// [`ChangesRead::from`], a linearizable read returns a version after all acknowledged writes.
-    Changes(Box<ChangesRead>),
-    /// Like [`ReadOp::Changes`], but gets [`Reply::TooLarge`] if the next version takes much more memory than its limit.
-    ChangesUpTo(Box<ChangesRead>),
+    Changes {
+        /// The changes to read.
+        read: Box<ChangesRead>,
+        /// Whether it gets [`Reply::TooLarge`] if the next version takes much more memory than its limit.
+        is_bounded: bool,
+    },
     /// Ends the wait of the [`ReadOp::Changes`] with the same ticket. Only for the shard itself.
     ChangesEnd,
     /// Reads changes of a history from the store. Only for the shard itself.
@@ -166,6 +154,13 @@ pub enum ReadOp {
         /// The bucket.
         bucket: BucketName,
     },
+    /// Describes all aspects of buckets. Returns [`Reply::States`]. Only older members send the next four reads.
+    States {
+        /// The bucket, which need not exist.
+        bucket: BucketName,
+        /// Whether to describe all buckets of its group instead, except those that have nothing but keys.
+        is_of_group: bool,
+    },
     /// Lists the importing buckets of a group. Returns [`Reply::Entries`], each with the name of a bucket and its
     /// [`ImportInfo`](super::replication::ImportInfo).
     Imports {
@@ -200,6 +195,21 @@ pub enum ReadOp {
 }
 
 impl ReadOp {
+    /// Returns a read of one key, without a limit for its reply.
+    pub fn get(bucket: BucketName, key: Key) -> ReadOp {
+        ReadOp::Get { bucket, key, bytes_max: usize::MAX }
+    }
+
+    /// Returns a read of several keys, without a limit for its reply.
+    pub fn get_many(bucket: BucketName, keys: Vec<Key>) -> ReadOp {
+        ReadOp::GetMany { bucket, keys, bytes_max: usize::MAX }
+    }
+
+    /// Returns a read of changes, for which the limit of its reply is only a hint.
+    pub fn changes(read: Box<ChangesRead>) -> ReadOp {
+        ReadOp::Changes { read, is_bounded: false }
+    }
+
     /// Returns a read of a keyspace, without a limit for its reply.
     pub fn of_keyspace(bucket: BucketName, read: KeyspaceRead) -> ReadOp {
         ReadOp::Keyspace { bucket, read: Box::new(read), bytes_max: usize::MAX }
@@ -208,27 +218,24 @@ impl ReadOp {
     /// Returns this read with a limit for the size of its reply, if it can have one.
     #[must_use]
     pub fn up_to(mut self, bytes: usize) -> ReadOp {
-        match self {
-            ReadOp::Get { bucket, key } => ReadOp::GetUpTo { bucket, key, bytes_max: bytes },
-            ReadOp::GetMany { bucket, keys } => ReadOp::GetManyUpTo { bucket, keys, bytes_max: bytes },
-            ReadOp::GetUpTo { ref mut bytes_max, .. }
-            | ReadOp::GetManyUpTo { ref mut bytes_max, .. }
-            | ReadOp::GetAt { ref mut bytes_max, .. }
-            | ReadOp::KeyHistory { ref mut bytes_max, .. }
-            | ReadOp::Histories { ref mut bytes_max, .. }
-            | ReadOp::Keyspace { ref mut bytes_max, .. } => {
-                *bytes_max = bytes;
-                self
-            }
-            _ => self,
+        if let ReadOp::Get { ref mut bytes_max, .. }
+        | ReadOp::GetMany { ref mut bytes_max, .. }
+        | ReadOp::GetAt { ref mut bytes_max, .. }
+        | ReadOp::KeyHistory { ref mut bytes_max, .. }
+        | ReadOp::Histories { ref mut bytes_max, .. }
+        | ReadOp::Keyspace { ref mut bytes_max, .. } = self
+        {
+            *bytes_max = bytes;
         }
+        self
     }
 
     /// Returns the limit for the size of its reply, if it has one.
     pub fn bytes_max(&self) -> Option<usize> {
         match self {
-            ReadOp::GetUpTo { bytes_max, .. } | ReadOp::GetManyUpTo { bytes_max, .. } => Some(*bytes_max),
-            ReadOp::GetAt { bytes_max, .. }
+            ReadOp::Get { bytes_max, .. }
+            | ReadOp::GetMany { bytes_max, .. }
+            | ReadOp::GetAt { bytes_max, .. }
             | ReadOp::KeyHistory { bytes_max, .. }
             | ReadOp::Histories { bytes_max, .. }
             | ReadOp::Keyspace { bytes_max, .. } => (*bytes_max < usize::MAX).then_some(*bytes_max),
@@ -249,7 +256,7 @@ impl ReadOp {
     /// Returns about the memory that its list of keys or queries takes.
     pub fn list_bytes(&self) -> usize {
         match self {
-            ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } | ReadOp::GetAt { keys, .. } => {
+            ReadOp::GetMany { keys, .. } | ReadOp::GetAt { keys, .. } => {
                 keys.iter().map(|key| size_of::<Key>() + key.as_bytes().len()).sum()
             }
             ReadOp::Keyspace { read, .. } if !read.is_small() => read.encoded_len(),
@@ -262,16 +269,14 @@ impl ReadOp {
     pub fn needs_worker(&self) -> bool {
         match self {
             ReadOp::Keyspace { read, .. } => matches!(**read, KeyspaceRead::Events(_) | KeyspaceRead::Wake(_)),
-            read => matches!(read, ReadOp::Changes(_) | ReadOp::ChangesUpTo(_) | ReadOp::ChangesEnd),
+            read => matches!(read, ReadOp::Changes { .. } | ReadOp::ChangesEnd),
         }
     }
 
     /// Refuses what a released read has carried in vain.
     pub(crate) fn validate(&self) -> Result<(), Error> {
         match self {
-            ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. }
-                if keys.iter().any(|key| key.as_bytes().is_empty()) =>
-            {
+            ReadOp::GetMany { keys, .. } if keys.iter().any(|key| key.as_bytes().is_empty()) => {
                 Err(Error::invalid("the request cannot be read"))
             }
             _ => Ok(()),
@@ -282,7 +287,7 @@ impl ReadOp {
     pub(crate) fn is_watch(&self) -> bool {
         match self {
             ReadOp::Keyspace { read, .. } => matches!(**read, KeyspaceRead::Events(_)),
-            read => matches!(read, ReadOp::Changes(_) | ReadOp::ChangesUpTo(_)),
+            read => matches!(read, ReadOp::Changes { .. }),
         }
     }
 }

@@ -72,7 +72,7 @@ pub enum ReplicationStep {
 }
 
 /// The state of a bucket's import.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Import {
     /// The name of the source, for people.
     pub source: String,
@@ -88,7 +88,7 @@ pub struct Import {
 }
 
 /// An import, as a read finds it.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ImportInfo {
     /// Its state.
     pub import: Import,
@@ -114,7 +114,7 @@ codec! {
 impl ReplicationStep {
     /// Returns the step that sets and deletes keys.
     pub fn of_ops(copy: Option<BucketName>, ops: Vec<BatchOp>, progress: Option<Bytes>) -> ReplicationStep {
-        let adds_data = ops.iter().any(BatchOp::adds_data);
+        let adds_data = ops.iter().any(|op| op.key_use().adds_data());
         let edits = Edits { adds_data, compare: Vec::new(), steps: ops.into_iter().map(Step::Op).collect() };
         ReplicationStep::Edit { copy, edits, progress }
     }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::bucket_state::BucketState;
 use super::keyspace::{Header, Outcome};
 use super::typed::{Changes, Entry, ReadOp};
 #[cfg(doc)]
@@ -103,18 +104,16 @@ pub enum Reply {
         /// All members, after the write.
         members: Arc<Members>,
     },
-    /// The reply to [`ReadOp::Get`] and [`ReadOp::GetUpTo`]. None: the key does not exist.
+    /// The reply to [`ReadOp::Get`]. None: the key does not exist.
     Entry(Option<Entry>),
-    /// The reply to [`ReadOp::GetUpTo`] and [`ReadOp::GetManyUpTo`] if the entries exceed the
-    /// maximum.
+    /// The reply to a read whose result exceeds its `bytes_max`.
     TooLarge {
         /// The size of the keys and values.
         bytes: usize,
         /// The read, so that the caller can repeat it with a higher maximum.
         read: Box<ReadOp>,
     },
-    /// The reply to [`ReadOp::GetMany`] and [`ReadOp::GetManyUpTo`], in the order of the requested
-    /// keys.
+    /// The reply to [`ReadOp::GetMany`], in the order of the requested keys.
     Entries(Vec<Option<Entry>>),
     /// The reply to [`ReadOp::Scan`] and [`ReadOp::ScanNext`].
     Page(Page),
@@ -172,6 +171,8 @@ pub enum Reply {
     ChangesOnDisk(Box<ChangesRead>),
     /// The reply to a settlement, if the write that it settles has failed with this error.
     KeptError(Error),
+    /// The reply to [`ReadOp::States`].
+    States(Vec<BucketState>),
 }
 
 impl Reply {

@@ -6,7 +6,7 @@ use super::keyspace::{Found, Query};
 use super::{BatchOp, Condition, KeyValue, OpResult};
 use crate::codec::codec;
 use crate::name::{Key, KeyRange};
-use crate::operation::keyspace::locks::{Action, GuardedOp, Unmet};
+use crate::operation::keyspace::locks::{GuardedOp, Unmet};
 use crate::types::Version;
 
 /// A superset of [`Write::Txn`](super::Write::Txn). All comparisons, also the nested ones, see the
@@ -198,34 +198,6 @@ impl Transaction {
                 op => visit(op),
             }
         }
-    }
-
-    /// Returns operations of a batch that change the same keys as all its branches.
-    pub(crate) fn batch_ops(&self) -> Vec<BatchOp> {
-        let mut ops = Vec::new();
-        self.visit_ops(&mut |op| match op {
-            TransactionOp::Op(op) => ops.push(op.clone()),
-            TransactionOp::Set { key, value, .. } => {
-                ops.push(BatchOp::Put { key: key.clone(), value: value.clone().unwrap_or_default(), ttl_ms: None });
-            }
-            TransactionOp::Remove { range, .. } => ops.push(match range.only_key() {
-                Some(key) => BatchOp::Delete { key: Key::unchecked(key.clone()) },
-                None => BatchOp::DeleteRange { range: range.clone(), return_keys: false },
-            }),
-            TransactionOp::Guarded(op) if op.is_small_release() => {
-                ops.push(BatchOp::Expire { key: op.key.clone(), ttl_ms: None })
-            }
-            TransactionOp::Guarded(GuardedOp { key, action, .. }) => match action {
-                Action::Put { value, .. } => {
-                    ops.push(BatchOp::Put { key: key.clone(), value: value.clone(), ttl_ms: None })
-                }
-                Action::SetFlags(_) => ops.push(BatchOp::Append { key: key.clone(), value: Bytes::new() }),
-                Action::Delete => ops.push(BatchOp::Delete { key: key.clone() }),
-                Action::Check | Action::Read => {}
-            },
-            TransactionOp::Scan(_) | TransactionOp::Query(_) | TransactionOp::Transaction(_) => {}
-        });
-        ops
     }
 }
 

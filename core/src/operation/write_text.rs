@@ -4,6 +4,7 @@ use std::fmt::{self, Display};
 
 use bytes::Bytes;
 
+use super::key_uses::{Effect, KeyUse, UsesKeys};
 use super::keyspace::KeyspaceWrite;
 use super::typed::{Command, Write};
 use super::{BatchOp, Condition};
@@ -44,8 +45,10 @@ impl Display for Command {
             }
             Write::Replay { part, .. } => write!(f, "restore part {part} of the history of {bucket}"),
             Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
+                let mut changes = Vec::new();
+                transaction.for_each_key_use(|key_use| changes.extend(describe_change(key_use)));
                 write!(f, "transaction in {bucket} with ")?;
-                list(f, &transaction.batch_ops())
+                list(f, &changes)
             }
             Write::Keyspace(KeyspaceWrite::Import { .. }) => write!(f, "import into {bucket}"),
             Write::Keyspace(KeyspaceWrite::Renew { ids }) => write!(f, "renew {} leases of {bucket}", ids.len()),
@@ -126,6 +129,20 @@ impl Display for BatchOp {
     }
 }
 
+fn describe_change(key_use: KeyUse) -> Option<String> {
+    let keys = match key_use.keys.only() {
+        Some(key) => key.escape_ascii().to_string(),
+        None => Bounds(&key_use.keys.to_range()?).to_string(),
+    };
+    match key_use.effect {
+        Effect::Nothing => None,
+        Effect::Put { value, lease: 0, .. } => Some(format!("put {keys}: {} bytes", value.len())),
+        Effect::Put { value, lease, .. } => Some(format!("put {keys}: {} bytes, with lease {lease:x}", value.len())),
+        Effect::Update(_) | Effect::Edit(_) | Effect::Touch => Some(format!("update {keys}")),
+        Effect::Remove => Some(format!("delete {keys}")),
+    }
+}
+
 /// Displays a key with bytes that are not printable as `\x..`.
 struct Escaped<'a>(&'a Key);
 
@@ -145,7 +162,7 @@ impl Display for Bounds<'_> {
     }
 }
 
-fn list(f: &mut fmt::Formatter<'_>, ops: &[BatchOp]) -> fmt::Result {
+fn list(f: &mut fmt::Formatter<'_>, ops: &[impl Display]) -> fmt::Result {
     if ops.is_empty() {
         return f.write_str("nothing");
     }

@@ -96,6 +96,15 @@ impl Configuration {
     }
 }
 
+/// Returns the members whose vote an entry changes, and whether each votes afterwards.
+pub(crate) fn changed_votes(kind: u8, data: &[u8]) -> Vec<(NodeId, bool)> {
+    let Some(entry_type @ (EntryType::EntryConfChange | EntryType::EntryConfChangeV2)) = entry_type(kind) else {
+        return Vec::new();
+    };
+    let changes = decode_change(entry_type, data).into_iter().flat_map(|change| change.changes);
+    changes.map(|change| (NodeId(change.node_id), change.get_change_type() == ConfChangeType::AddNode)).collect()
+}
+
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let ConfState { voters, learners, voters_outgoing, learners_next, .. } = &self.0;

@@ -35,6 +35,7 @@ mod terms;
 mod truncated_entries;
 mod validation;
 
+pub(crate) use configuration::changed_votes;
 pub use configuration::{Configuration, describe_change};
 pub(crate) use divergence::Diverged;
 pub use heartbeats::LEADER_PRIORITY_DEFAULT;

@@ -13,6 +13,7 @@ use crate::machine::Machine;
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
 use crate::raft::Configuration;
+use crate::raft::changed_votes;
 use crate::recovery::salvage::apply_up_to;
 use crate::replica::INITIAL_LOG_POSITION;
 use crate::store::Store;
@@ -52,6 +53,22 @@ pub struct RecoveredGroup {
     pub log: GroupLog,
 }
 
+/// Returns the voters among which the survivor would need a majority after a normal start. After a crash, its store may
+/// lack changes that its log has. A vote that the log adds counts at once, because the survivor may commit that by itself.
+fn needed_voters(machine: &Machine, log: &GroupLog) -> Vec<NodeId> {
+    let mut voters = Configuration::decode(machine.configuration()).map(|known| known.voters()).unwrap_or_default();
+    for entry in log.entries.iter().filter(|entry| entry.index > machine.applied()) {
+        for (member, votes) in changed_votes(entry.kind, &entry.data) {
+            if votes && !voters.contains(&member) {
+                voters.push(member);
+            } else if !votes && entry.index <= log.hard_state.commit {
+                voters.retain(|voter| *voter != member);
+            }
+        }
+    }
+    voters
+}
+
 impl SoleMember {
     /// Recovers one group: with this log, and what the store has of it. The error says why it is
     /// impossible.
@@ -83,8 +100,8 @@ impl SoleMember {
             )));
         }
         let committed = log.hard_state.commit.max(machine.applied());
+        let voters = needed_voters(&machine, &log);
         apply_up_to(store, &mut machine, &log, log.last()).map_err(|(_, error)| failed(&error))?;
-        let voters = Configuration::decode(machine.configuration()).map(|known| known.voters()).unwrap_or_default();
         let members = machine.members().map(|members| Members::clone(members));
         let last = (machine.applied_term(), machine.applied());
         // A new member may not have received this group yet. It begins empty.

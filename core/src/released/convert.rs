@@ -62,6 +62,7 @@ macro_rules! convertible {
 /// In an enum:
 /// - A field after `;` exists only in the internal type, and gets its default.
 /// - The function after `adopt` returns the internal value that a released one carries, if there is one.
+/// - The arms after `accept` convert the released variants that the list lacks.
 /// - The arms after `release` convert the internal variants that the list lacks.
 macro_rules! mirror {
     (struct $name:ident { $($field:ident $(.$call:ident())?),* $(,)? }) => {
@@ -84,6 +85,7 @@ macro_rules! mirror {
             $($variant:ident $({ $($field:ident $(.$call:ident())?),* $(; $($own:ident),+)? })? $(($($part:ident $(.$part_call:ident())?),*))?),* $(,)?
         }
         $(adopt $adopt:expr;)?
+        $(accept { $($accept:tt)* })?
         $(release { $($release:tt)* })?
     ) => {
         $crate::released::convert::convertible!($name);
@@ -99,6 +101,7 @@ macro_rules! mirror {
                             $({ $($field: $field $(.$call())?),* $($(, $own: Default::default())+)? })?
                             $(($($part $(.$part_call())?),*))?
                     })*
+                    $($($accept)*)?
                 }
             }
         }

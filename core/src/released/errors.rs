@@ -17,6 +17,7 @@ const LEASE_NOT_FOUND: &str = "the lease does not exist";
 const REPLY_NOT_KEPT: &str = "the write was applied, but its reply was too large to be kept for a second attempt";
 const REPLY_LOST: &str = "the commands were applied, but their reply was too large to survive a change of the leader";
 const LEASE_EXISTS: &str = "the lease exists already";
+pub(crate) const LOST_DIRECTORY: &str = "lost its data directory";
 const TOO_MANY_KEYS: &str = "the ranges of the transaction have too many keys: use smaller ones";
 
 /// Why a request failed, where the variant of its [`Error`] does not tell.
@@ -49,6 +50,11 @@ impl Reason {
             _ => return None,
         })
     }
+}
+
+/// Returns whether a peer has refused a node because that has lost its data directory. Peers send only a text.
+pub fn names_lost_directory(refusal: &str) -> bool {
+    refusal.contains(LOST_DIRECTORY)
 }
 
 impl Error {

@@ -8,6 +8,8 @@
 //! A conversion loses only one thing: a released [`Entry`] cannot say that a value which begins like the
 //! summary of a collection is none.
 
+#![allow(deprecated, reason = "this module converts the released operations")]
+
 mod convert;
 mod entries;
 mod errors;
@@ -23,11 +25,12 @@ mod wire;
 mod writes;
 
 pub use entries::{Change, ChangeKind, Changes, Entry, Page};
-pub use errors::Reason;
+pub(crate) use errors::LOST_DIRECTORY;
+pub use errors::{Reason, names_lost_directory};
 pub use machine::Replies;
 pub use reads::{ExtendedRead, ReadOp};
 pub use replies::{ExtendedReply, Reply};
 pub use shard::{Effects, Input, Operation, Output, Request, turn};
 pub use storage::{Started, StorageDone, StorageJob, TicketedRead};
 pub use wire::{Body, Envelope, encode, encode_envelope};
-pub use writes::{Command, ExtendedWrite, Write};
+pub use writes::{Command, ExtendedWrite, WRITE_NAMES, Write};

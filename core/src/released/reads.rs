@@ -16,6 +16,9 @@ use crate::types::{Version, ViewId};
 
 /// The kinds of reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[deprecated(
+    note = "it stays as released, and lacks newer operations: use the calls of `drey_io::Bucket` or `drey_client`"
+)]
 pub enum ReadOp {
     Get { bucket: BucketName, key: Key },
     GetUpTo { bucket: BucketName, key: Key, bytes_max: usize },
@@ -74,6 +77,10 @@ pub enum ExtendedRead {
     Imports,
     #[doc(hidden)]
     Policies,
+    #[doc(hidden)]
+    States {
+        is_of_group: bool,
+    },
 }
 
 codec! {
@@ -91,22 +98,18 @@ codec! {
         10: Growing,
         11: Imports,
         12: Policies,
+        13: States { is_of_group },
     }
 }
 
 mirror! {
     enum ReadOp {
-        Get { bucket, key },
-        GetUpTo { bucket, key, bytes_max },
-        GetMany { bucket, keys },
-        GetManyUpTo { bucket, keys, bytes_max },
         Scan { bucket, range, limit, reverse, keys_only },
         ScanNext { view },
         ScanEnd { view },
         ListBuckets { prefix },
         DescribeBucket { bucket },
         Members,
-        Changes(read),
         ChangesEnd,
     }
     adopt |read: &ReadOp| {
@@ -114,8 +117,19 @@ mirror! {
         // One that cannot be read keeps its empty key, for which a shard refuses it.
         Some(read.ok()?.typed(bucket.clone()).up_to(bytes_max))
     };
+    accept {
+        ReadOp::Get { bucket, key } => typed::ReadOp::get(bucket, key),
+        ReadOp::GetUpTo { bucket, key, bytes_max } => typed::ReadOp::Get { bucket, key, bytes_max },
+        ReadOp::GetMany { bucket, keys } => typed::ReadOp::get_many(bucket, keys),
+        ReadOp::GetManyUpTo { bucket, keys, bytes_max } => typed::ReadOp::GetMany { bucket, keys, bytes_max },
+        ReadOp::Changes(read) => typed::ReadOp::changes(read),
+    }
     release {
-        typed::ReadOp::ChangesUpTo(read) => ReadOp::Changes(read),
+        typed::ReadOp::Get { bucket, key, bytes_max: usize::MAX } => ReadOp::Get { bucket, key },
+        typed::ReadOp::Get { bucket, key, bytes_max } => ReadOp::GetUpTo { bucket, key, bytes_max },
+        typed::ReadOp::GetMany { bucket, keys, bytes_max: usize::MAX } => ReadOp::GetMany { bucket, keys },
+        typed::ReadOp::GetMany { bucket, keys, bytes_max } => ReadOp::GetManyUpTo { bucket, keys, bytes_max },
+        typed::ReadOp::Changes { read, .. } => ReadOp::Changes(read),
         read @ (typed::ReadOp::StoredChanges(_)
         | typed::ReadOp::GetAt { .. }
         | typed::ReadOp::ScanAt { .. }
@@ -127,6 +141,7 @@ mirror! {
         | typed::ReadOp::Imports { .. }
         | typed::ReadOp::Policies { .. }
         | typed::ReadOp::Growing { .. }
+        | typed::ReadOp::States { .. }
         | typed::ReadOp::Elements { .. }
         | typed::ReadOp::Keyspace { .. }) => {
             let (bucket, extended) = ExtendedRead::split(&read).expect("it is an extended read");
@@ -179,6 +194,7 @@ impl ExtendedRead {
             ExtendedRead::Protected => typed::ReadOp::Protected { bucket },
             ExtendedRead::Imports => typed::ReadOp::Imports { bucket },
             ExtendedRead::Policies => typed::ReadOp::Policies { bucket },
+            ExtendedRead::States { is_of_group } => typed::ReadOp::States { bucket, is_of_group },
             ExtendedRead::Growing => typed::ReadOp::Growing { bucket },
             ExtendedRead::Changes { read } => typed::ReadOp::StoredChanges(Box::new(ChangesRead { bucket, ..read })),
             ExtendedRead::Keyspace(read) => typed::ReadOp::of_keyspace(bucket, read),
@@ -200,6 +216,7 @@ impl ExtendedRead {
             typed::ReadOp::Protected { .. } => ExtendedRead::Protected,
             typed::ReadOp::Imports { .. } => ExtendedRead::Imports,
             typed::ReadOp::Policies { .. } => ExtendedRead::Policies,
+            typed::ReadOp::States { is_of_group, .. } => ExtendedRead::States { is_of_group },
             typed::ReadOp::Growing { .. } => ExtendedRead::Growing,
             typed::ReadOp::StoredChanges(read) => ExtendedRead::Changes { read: *read },
             typed::ReadOp::Keyspace { read, .. } => ExtendedRead::Keyspace(*read),

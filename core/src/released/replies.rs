@@ -18,6 +18,9 @@ use crate::types::{NodeId, Version};
 
 /// The reply to an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[deprecated(
+    note = "it stays as released, and lacks newer operations: use the calls of `drey_io::Bucket` or `drey_client`"
+)]
 pub enum Reply {
     Put { applied: bool, version: Version, previous: Option<Entry> },
     Delete { applied: bool, existed: bool, version: Version, previous: Option<Entry> },
@@ -86,6 +89,7 @@ mirror! {
         | typed::Reply::Keyspace { .. }
         | typed::Reply::Task(_)
         | typed::Reply::KeptError(_)
+        | typed::Reply::States(_)
         | typed::Reply::HistoryAwaited { .. }
         | typed::Reply::ChangesOnDisk(_)) => Reply::Entry(Some(reply.to_entry())),
     }

@@ -33,6 +33,9 @@ pub struct Request {
 
 /// An operation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[deprecated(
+    note = "it stays as released, and lacks newer operations: use the calls of `drey_io::Bucket` or `drey_client`"
+)]
 pub enum Operation {
     Write(Command),
     Read(GroupId, ReadMode, ReadOp),

@@ -19,6 +19,9 @@ use crate::types::{GroupId, Version};
 
 /// A write with its bucket and its id, as it is in the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[deprecated(
+    note = "it stays as released, and lacks newer operations: use the calls of `drey_io::Bucket` or `drey_client`"
+)]
 pub struct Command {
     pub bucket: BucketName,
     pub id: Option<WriteId>,
@@ -27,6 +30,9 @@ pub struct Command {
 
 /// The kinds of writes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[deprecated(
+    note = "it stays as released, and lacks newer operations: use the calls of `drey_io::Bucket` or `drey_client`"
+)]
 pub enum Write {
     CreateBucket { default_ttl_ms: Option<u64>, max_bytes: Option<u64>, if_not_exists: bool, created_ms: u64 },
     DropBucket { created_version: Option<Version> },
@@ -289,3 +295,6 @@ impl fmt::Display for Command {
         self.typed().fmt(f)
     }
 }
+
+/// The names of the kinds of writes in metrics.
+pub const WRITE_NAMES: [&str; Write::NAMES.len()] = Write::NAMES;

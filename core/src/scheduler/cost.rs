@@ -47,7 +47,14 @@ impl Cost {
             | Write::Evict { .. }
             | Write::Keyspace(Revoke { .. } | RevokeWithin { .. }) => Cost { depends_on_data: true, ..cost },
             Write::Put { .. } | Write::Delete { .. } | Write::Expire { .. } | Write::Replay { .. } => cost,
-            Write::Keyspace(Create { .. } | Import { .. } | Grant { .. } | GrantSession { .. } | Renew { .. }) => cost,
+            Write::Keyspace(
+                Create { .. }
+                | KeyspaceWrite::CreateYielding { .. }
+                | Import { .. }
+                | Grant { .. }
+                | GrantSession { .. }
+                | Renew { .. },
+            ) => cost,
             // Later entries and purges remove the data, in bounded steps.
             Write::DropBucket { .. } | Write::RenameBucket { .. } | Write::SetHistory { .. } => cost,
             Write::Compact { .. } | Write::Keyspace(Compact { .. }) => cost,

@@ -24,8 +24,8 @@ use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 use crate::wire::can_carry;
 use crate::wire::envelope::{Body, Envelope};
 use crate::wire::format::{
-    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_HISTORY,
-    FORMAT_WITH_KEYSPACES,
+    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_BUCKET_STATES, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS,
+    FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES,
 };
 
 impl ReadOp {
@@ -141,14 +141,7 @@ impl Shard {
         };
         let takes_limits =
             self.formats.get(&peer).is_some_and(|format| self.config.format.min(*format) >= FORMAT_WITH_FORKS);
-        let sent = match op.clone() {
-            op if takes_limits => op,
-            ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => ReadOp::Get { bucket, key },
-            ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
-                ReadOp::GetMany { bucket, keys }
-            }
-            op => op.up_to(usize::MAX),
-        };
+        let sent = if takes_limits { op.clone() } else { op.clone().up_to(usize::MAX) };
         out.push(Output::Send(peer, Envelope { group, body: Body::Read { id: forward, deadline_in_ms, op: sent } }));
         pending.stage = Stage::ReadingAt { group, op, peer, forward, until_ms };
     }
@@ -250,6 +243,7 @@ fn format_of(read: &ReadOp) -> u16 {
     match read {
         ReadOp::Functions { .. } | ReadOp::Protected { .. } | ReadOp::Growing { .. } => FORMAT_WITH_BOUNDS,
         ReadOp::Imports { .. } | ReadOp::Policies { .. } => FORMAT_WITH_FORKS,
+        ReadOp::States { .. } => FORMAT_WITH_BUCKET_STATES,
         ReadOp::Elements { .. } => FORMAT_WITH_COLLECTIONS,
         ReadOp::Keyspace { .. } => FORMAT_WITH_KEYSPACES,
         ReadOp::GetAt { .. }
@@ -259,17 +253,14 @@ fn format_of(read: &ReadOp) -> u16 {
         | ReadOp::Export { .. }
         | ReadOp::StoredChanges(_) => FORMAT_WITH_HISTORY,
         ReadOp::Get { .. }
-        | ReadOp::GetUpTo { .. }
         | ReadOp::GetMany { .. }
-        | ReadOp::GetManyUpTo { .. }
         | ReadOp::Scan { .. }
         | ReadOp::ScanNext { .. }
         | ReadOp::ScanEnd { .. }
         | ReadOp::ListBuckets { .. }
         | ReadOp::DescribeBucket { .. }
         | ReadOp::Members
-        | ReadOp::Changes(_)
-        | ReadOp::ChangesUpTo(_)
+        | ReadOp::Changes { .. }
         | ReadOp::ChangesEnd => FORMAT_OLDEST,
     }
 }
@@ -286,6 +277,10 @@ fn for_older_leader(read: ReadOp) -> ControlFlow<Result<Reply, Error>, ReadOp> {
         ReadOp::Imports { .. } | ReadOp::Policies { .. } => ControlFlow::Break(Ok(Reply::Entries(Vec::new()))),
         ReadOp::Protected { .. } | ReadOp::Growing { .. } => ControlFlow::Break(Ok(Reply::Buckets(Vec::new()))),
         ReadOp::Histories { buckets, .. } => ControlFlow::Break(Ok(Reply::Histories(vec![None; buckets.len()]))),
+        ReadOp::States { .. } => {
+            let why = "this node is behind, and its leader has an older version: ask another node";
+            ControlFlow::Break(Err(Error::NotReady(why.to_owned())))
+        }
         ReadOp::Keyspace { .. } => {
             ControlFlow::Break(Err(Error::NotReady("the leader has an older version, without keyspaces".to_owned())))
         }

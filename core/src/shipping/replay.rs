@@ -7,10 +7,11 @@ use thiserror::Error;
 
 use super::names::{Content, ObjectName, SegmentName};
 use super::{GroupFolder, ObjectError, Position, segment, wall_time_ms};
-use crate::archive::{ArchivedBucket, Writer};
+use crate::archive::Writer;
+use crate::machine::Machine;
 use crate::machine::entry::{Stamp, stamp_of};
-use crate::machine::{Bucket, Machine};
 use crate::name::BucketName;
+use crate::operation::bucket_state::BucketState;
 use crate::operation::typed::{ReadOp, Reply};
 use crate::storage_jobs::job::{StorageDone, StorageJob};
 use crate::storage_jobs::{Committed, Origin, SnapshotMeta, StorageWorker, version_in_first_chunk};
@@ -164,15 +165,13 @@ impl<S: Store> Replay<S> {
         archive: &mut Writer,
         write: &mut dyn FnMut(Bytes) -> ControlFlow<()>,
     ) -> Result<ControlFlow<()>, StoreError> {
-        let machine = self.machine();
-        let Bucket { created_ms, default_ttl_ms, max_bytes, .. } = machine.buckets()[name];
-        let version = machine.version_of(name).max(seen);
-        let is_protected = machine.is_protected(name);
-        let limits = machine.policy(name).map(|policy| policy.with_limits(default_ttl_ms, max_bytes));
+        let state = self.state_of(name)?;
+        if let Some(omission) = state.omission().filter(|omission| omission.is_whole) {
+            return Ok(write(archive.omission(&omission)));
+        }
         // The times to live are those at the last entry, whose clock may have been ahead.
         let read_ms = self.position().time_ms.min(time_ms);
-        let bucket = ArchivedBucket { name: name.clone(), created_ms, version, default_ttl_ms, max_bytes };
-        let mut flow = write(archive.bucket(&bucket));
+        let mut flow = write(archive.begin_bucket(&state, self.machine().version_of(name).max(seen)));
         let mut next = Some(ReadOp::Export { bucket: name.clone() });
         while let Some(read) = next.take().filter(|_| flow.is_continue()) {
             if let Reply::Page(page) = self.read(read)? {
@@ -183,14 +182,19 @@ impl<S: Store> Replay<S> {
         if flow.is_break() {
             return Ok(flow);
         }
-        let mut end = Vec::new();
-        if let Reply::Entry(Some(functions)) = self.read(ReadOp::Functions { bucket: name.clone() })? {
-            end.push(archive.functions(&functions.value));
+        let functions = match self.read(ReadOp::Functions { bucket: name.clone() })? {
+            Reply::Entry(Some(functions)) => Some(functions.value),
+            _ => None,
+        };
+        Ok(write(archive.finish_bucket(&state, functions.as_deref())))
+    }
+
+    /// Describes a bucket of the state.
+    pub fn state_of(&mut self, name: &BucketName) -> Result<BucketState, StoreError> {
+        match self.read(ReadOp::States { bucket: name.clone(), is_of_group: false })? {
+            Reply::States(mut states) if states.len() == 1 => Ok(states.remove(0)),
+            _ => Err(StoreError::Failed(format!("there is no bucket {name}"))),
         }
-        end.extend(is_protected.then(|| archive.protection()));
-        end.extend(limits.map(|limits| archive.limits(limits)));
-        end.push(archive.end_bucket());
-        Ok(end.into_iter().try_for_each(write))
     }
 
     pub(crate) fn read(&mut self, read: ReadOp) -> Result<Reply, StoreError> {

@@ -226,9 +226,9 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
 fn is_small(read: &ReadOp) -> bool {
     match read {
         ReadOp::Keyspace { read, .. } => read.is_small(),
-        ReadOp::Get { .. } | ReadOp::GetUpTo { .. } | ReadOp::Members => true,
+        ReadOp::Get { .. } | ReadOp::Members | ReadOp::States { .. } => true,
         ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => true,
-        ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
+        ReadOp::GetMany { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
         _ => false,
     }
 }
@@ -244,12 +244,8 @@ fn answer_within_limit(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock
 /// Answers a read that has a single reply.
 fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> Answer {
     let answer = match read {
-        ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
-            catalog.get(store, bucket, key, clock_ms)?
-        }
-        ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
-            catalog.get_many(store, bucket, (keys, read.bytes_max()), clock_ms)?
-        }
+        ReadOp::Get { bucket, key, .. } => catalog.get(store, bucket, key, clock_ms)?,
+        ReadOp::GetMany { bucket, keys, .. } => catalog.get_many(store, bucket, (keys, read.bytes_max()), clock_ms)?,
         ReadOp::ListBuckets { prefix } => catalog.list_buckets(store, prefix)?,
         ReadOp::DescribeBucket { bucket } => catalog.describe_bucket(store, bucket)?,
         ReadOp::Functions { bucket } => Failure::split(catalog.functions(store, bucket).map(Reply::Entry))?,
@@ -257,6 +253,13 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         ReadOp::Imports { bucket } => Ok(catalog.list_imports(bucket, clock_ms)),
         ReadOp::Policies { .. } => Ok(catalog.list_policies()),
         ReadOp::Growing { .. } => Ok(catalog.growing_buckets()),
+        ReadOp::States { is_of_group: true, .. } => {
+            Failure::split(catalog.notable_states(store, clock_ms).map(Reply::States))?
+        }
+        ReadOp::States { bucket, .. } if catalog.bucket(bucket).is_err() => Ok(Reply::States(Vec::new())),
+        ReadOp::States { bucket, .. } => {
+            Failure::split(catalog.state_of(store, bucket, clock_ms))?.map(|state| Reply::States(vec![state]))
+        }
         ReadOp::Members => catalog.read_members(),
         ReadOp::GetAt { bucket, keys, at, .. } => {
             Failure::split(catalog.get_at(store, bucket, (keys, read.bytes_max()), *at, clock_ms))?
@@ -273,8 +276,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         | ReadOp::Elements { .. }
         | ReadOp::ScanNext { .. }
         | ReadOp::ScanEnd { .. }
-        | ReadOp::Changes(_)
-        | ReadOp::ChangesUpTo(_)
+        | ReadOp::Changes { .. }
         | ReadOp::ChangesEnd => unreachable!("scans have cursors, and the worker reads changes"),
     };
     Ok(answer.map(|reply| read.bound(reply)))

@@ -20,16 +20,14 @@ use crate::codec::{Cursor, DecodeError};
 use crate::limits::KEY_BYTES_MAX;
 use crate::machine::SET_BY_CLIENT;
 use crate::machine::keys::{
-    Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
-    KIND_HISTORY, KIND_IMPORT, KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_PROTECTED, KIND_REPLACED, KIND_ROUND,
-    KIND_SESSION, take_number,
+    Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP, KIND_HISTORY,
+    KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, take_number,
 };
 use crate::machine::pieces::check_piece_record;
 use crate::machine::rounds::links::check_round_record;
-use crate::machine::settings::check_policy_record;
 use crate::machine::{
-    Bucket, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record, check_functions_record,
-    check_heap_record, check_import_record, check_lease_record, check_protection_record, check_replaced_record, keys,
+    Aspect, Bucket, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record, check_heap_record,
+    check_lease_record, check_replaced_record, keys,
 };
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
@@ -231,10 +229,6 @@ impl Staging {
                 KIND_LEASES => check_lease_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
                 KIND_HEAP => check_heap_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
                 KIND_FORMER_NAMES if key.len() == 1 => {}
-                KIND_FUNCTIONS => _ = check_functions_record(&key[1..], value.clone())?,
-                KIND_PROTECTED => _ = check_protection_record(&key[1..], &value)?,
-                KIND_IMPORT => _ = check_import_record(&key[1..], &value)?,
-                keys::KIND_POLICY => _ = check_policy_record(&key[1..], &value)?,
                 KIND_ROUND => check_round_record(&key[1..], value.clone())?,
                 KIND_PIECE => _ = check_piece_record(&key[1..], &value)?,
                 KIND_DATA => self.check_value(&key, value.clone(), &records)?,
@@ -253,7 +247,10 @@ impl Staging {
                     SessionRecord::IdempotencyKey => {}
                     SessionRecord::Reply(_) => return Err(DecodeError("an answer without its session")),
                 },
-                _ => return Err(DecodeError("unknown kind of record")),
+                kind => {
+                    let aspect = Aspect::of_kind(kind).ok_or(DecodeError("unknown kind of record"))?;
+                    aspect.check_record(&key[1..], value.clone())?;
+                }
             }
             // The value is copied, so that a store in memory does not keep the whole chunk alive
             // for one value.

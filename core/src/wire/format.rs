@@ -72,6 +72,10 @@ pub const FORMAT_WITH_FORKS: u16 = 18;
 /// The highest possible format: an entry stores its own in one byte.
 pub const FORMAT_MAX: u16 = u8::MAX as u16;
 
+/// The first format whose leaders describe all aspects of buckets in one read.
+#[doc(hidden)]
+pub const FORMAT_WITH_BUCKET_STATES: u16 = 19;
+
 /// The first format of each corrected result. Entries of earlier formats keep the wrong one, so that all replicas and
 /// all restores apply them alike.
 #[doc(hidden)]
@@ -86,4 +90,12 @@ pub mod corrections {
     pub const COLLECTION_HAS_NO_VALUE: u16 = 19;
     /// A node that settles a write can tell the kept error of that write from a refusal of the settlement.
     pub const SETTLEMENT_NAMES_KEPT_ERROR: u16 = 19;
+    /// A write that keeps the TTL of a key also keeps its lease.
+    pub const UPDATE_KEEPS_LEASE: u16 = 19;
+    /// After a recovery, a new keyspace does not begin at revision 1, and no index of a session repeats.
+    pub const RECOVERY_SKIPS_ALL_INDEXES: u16 = 19;
+    /// The default history of a new bucket of Consul's API gives up its oldest changes instead of refusing writes.
+    pub const CONSUL_HISTORY_YIELDS: u16 = 19;
+    /// An import from etcd does not drop the complete copy in a protected bucket in order to begin again.
+    pub const PROTECTION_KEEPS_IMPORTED_COPY: u16 = 19;
 }

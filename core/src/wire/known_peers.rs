@@ -9,6 +9,7 @@
 //! know each other yet, one refuses the other's link. The refusal has a digest of the refusing
 //! node's incarnation, by which the other one recognizes it when it dials.
 
+use crate::released::LOST_DIRECTORY;
 use std::collections::BTreeMap;
 
 use super::handshake::{HandshakeError, Hello, PeerStatus, RefusalDuration};
@@ -125,7 +126,7 @@ impl KnownPeers {
             None => Err(HandshakeError::Unverified(hello.from)),
             Some(known) if *known == hello.incarnation => Ok(false),
             Some(_) => Err(HandshakeError::Removed(format!(
-                "node {} lost its data directory and must not vote again under its id: remove it with `drey remove`, then \
+                "node {} {LOST_DIRECTORY} and must not vote again under its id: remove it with `drey remove`, then \
                  start it with an empty data directory and --join",
                 hello.from
             ))),

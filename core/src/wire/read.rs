@@ -55,12 +55,12 @@ pub(crate) fn can_carry(op: &ReadOp) -> bool {
     let bytes = |key: &Key| 2 + key.as_bytes().len();
     match op {
         ReadOp::Keyspace { read, .. } if stays(read) => false,
-        ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => {
+        ReadOp::GetMany { keys, .. } => {
             keys.len() <= GET_MANY_KEYS_MAX && keys.iter().map(bytes).sum::<usize>() < READ_BYTES_MAX - 256
         }
         ReadOp::ListBuckets { prefix } => prefix.len() < READ_BYTES_MAX,
         // Every node has the changes itself.
-        ReadOp::Changes(_) | ReadOp::ChangesUpTo(_) | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => false,
+        ReadOp::Changes { .. } | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => false,
         // Only a decoder knows all its limits, such as the depth of a transaction.
         op => ExtendedRead::split(op).is_none_or(|(_, read)| {
             read.encoded_len() < READ_BYTES_MAX - 260 && ExtendedRead::from_bytes(read.to_bytes()).is_ok()
@@ -80,12 +80,12 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         out.put_u64_le(bytes_max as u64);
     }
     match op {
-        ReadOp::Get { bucket, key } | ReadOp::GetUpTo { bucket, key, .. } => {
+        ReadOp::Get { bucket, key, .. } => {
             out.put_u8(GET);
             bucket.put(out);
             put_key(key, out);
         }
-        ReadOp::GetMany { bucket, keys } | ReadOp::GetManyUpTo { bucket, keys, .. } => {
+        ReadOp::GetMany { bucket, keys, .. } => {
             out.put_u8(GET_MANY);
             bucket.put(out);
             out.put_u16_le(keys.len() as u16);
@@ -134,6 +134,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         | ReadOp::Imports { .. }
         | ReadOp::Policies { .. }
         | ReadOp::Growing { .. }
+        | ReadOp::States { .. }
         | ReadOp::Elements { .. }
         | ReadOp::Keyspace { .. } => {
             let (bucket, read) = ExtendedRead::split(op).expect("it is an extended read");
@@ -141,7 +142,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
             bucket.put(out);
             read.put(out);
         }
-        ReadOp::Changes(_) | ReadOp::ChangesUpTo(_) | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => {
+        ReadOp::Changes { .. } | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => {
             unreachable!("`can_carry` excludes them")
         }
     }
@@ -153,7 +154,7 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
     let mut input = Cursor::new(bytes);
     let limit = has_limit.then(|| input.u8().and_then(|_| input.u64())).transpose()?;
     let op = match input.u8()? {
-        GET => ReadOp::Get { bucket: take_bucket(&mut input)?, key: take_key(&mut input)? },
+        GET => ReadOp::get(take_bucket(&mut input)?, take_key(&mut input)?),
         GET_MANY => {
             let bucket = take_bucket(&mut input)?;
             let count = usize::from(input.u16()?);
@@ -161,7 +162,7 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
             if count > GET_MANY_KEYS_MAX || count * 3 > input.remaining() {
                 return Err(DecodeError("a bad count of keys"));
             }
-            ReadOp::GetMany { bucket, keys: (0..count).map(|_| take_key(&mut input)).collect::<Result<_, _>>()? }
+            ReadOp::get_many(bucket, (0..count).map(|_| take_key(&mut input)).collect::<Result<_, _>>()?)
         }
         SCAN => {
             let bucket = take_bucket(&mut input)?;
@@ -217,10 +218,10 @@ mod tests {
         let scan =
             |range, reverse, keys_only| ReadOp::Scan { bucket: bucket.clone(), range, limit: 7, reverse, keys_only };
         let ops = [
-            ReadOp::Get { bucket: bucket.clone(), key: key("k") },
-            ReadOp::GetUpTo { bucket: bucket.clone(), key: key("k"), bytes_max: 9 },
-            ReadOp::GetMany { bucket: bucket.clone(), keys: vec![key("a"), key("bc")] },
-            ReadOp::GetMany { bucket: bucket.clone(), keys: vec![] },
+            ReadOp::get(bucket.clone(), key("k")),
+            ReadOp::Get { bucket: bucket.clone(), key: key("k"), bytes_max: 9 },
+            ReadOp::get_many(bucket.clone(), vec![key("a"), key("bc")]),
+            ReadOp::get_many(bucket.clone(), vec![]),
             scan(range, true, false),
             scan(to_end, false, true),
             scan(KeyRange::default(), false, false),

@@ -22,7 +22,7 @@ use crate::threads;
 use crate::threads::mailbox::{self, Reply};
 
 pub use identities::{RestoredIdentities, WithIdentities};
-pub use restore::{RestoreOptions, Restored, Upload};
+pub use restore::{RestoreOptions, RestoreReport, Restored, Upload};
 pub use save::Backup;
 pub use shipping::{LedGroup, Shipped};
 pub use snapshots::Snapshot;

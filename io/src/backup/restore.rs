@@ -9,7 +9,7 @@ use std::hash::{BuildHasher, RandomState};
 use bytes::Bytes;
 use drey_core::archive::{ArchivedBucket, Part, Reader, Record, is_unfinished, last_possible_version};
 use drey_core::internal::sorted::{SortedMap, SortedSet};
-use drey_core::internal::{Loader, random_unfinished_names};
+use drey_core::internal::{Loader, Omission, random_unfinished_names};
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::system::Identities;
@@ -22,7 +22,7 @@ use super::input::{Archive, Input, read_ahead, unreadable};
 use super::repeat::{PATIENCE, START_PATIENCE, is_not_applied, is_temporary, repeat};
 use super::writes::Writes;
 use super::{spawn, stopped};
-use crate::calls::{buckets, functions, history, protection};
+use crate::calls::{buckets, functions, history, protection, states};
 use crate::embedded::BucketOptions;
 use crate::node::handle::NodeHandle;
 use crate::runtime;
@@ -51,12 +51,21 @@ pub struct Restored {
     pub keys: u64,
 }
 
+/// What else there is to say about a restore.
+#[derive(Clone, Debug, Default)]
+pub struct RestoreReport {
+    /// What became of the identities of the archive.
+    pub identities: RestoredIdentities,
+    /// What the archive lacks of the chosen buckets.
+    pub omissions: Vec<Omission>,
+}
+
 /// An archive on its way to a node, which then restores it. If this is dropped before
 /// [`Upload::finish`], no bucket changes.
 #[derive(Debug)]
 pub struct Upload {
     parts: flume::Sender<Option<Bytes>>,
-    restored: Reply<Result<(Restored, RestoredIdentities), Error>>,
+    restored: Reply<Result<(Restored, RestoreReport), Error>>,
 }
 
 impl Upload {
@@ -75,7 +84,7 @@ impl Upload {
     }
 
     #[doc(hidden)]
-    pub async fn finish_with_identities(self) -> Result<(Restored, RestoredIdentities), Error> {
+    pub async fn finish_with_identities(self) -> Result<(Restored, RestoreReport), Error> {
         drop(self.parts.send_async(None).await);
         self.restored.await.map_err(stopped)?
     }
@@ -122,7 +131,7 @@ pub(super) fn restore(
     input: Input,
     options: &RestoreOptions,
     with: WithIdentities,
-) -> Result<(Restored, RestoredIdentities), Error> {
+) -> Result<(Restored, RestoreReport), Error> {
     let mut archive = input.open()?;
     let selection = Selection::of(&options.buckets)?;
     let (mut names, archived) = read_ahead(&mut archive, |start| check_start(start, &selection))?;
@@ -140,9 +149,12 @@ pub(super) fn restore(
             protected: Vec::new(),
             finished: Vec::new(),
             uncertain: None,
+            omissions: Vec::new(),
         };
         match restoration.run(&mut archive, &selection).await {
-            Ok(restored) => Ok((restored, plan.apply(node).await?)),
+            Ok(restored) => {
+                Ok((restored, RestoreReport { identities: plan.apply(node).await?, omissions: restoration.omissions }))
+            }
             Err(error) => Err(restoration.undo(error).await),
         }
     })
@@ -173,6 +185,14 @@ impl Selection {
         if self.0.is_empty() && !is_unfinished(archived) { Some(archived) } else { self.0.get(archived) }.cloned()
     }
 
+    /// Fails if a chosen bucket was left out of the archive.
+    fn check_available(&self, omission: &Omission) -> Result<(), Error> {
+        if omission.is_whole && self.0.contains_key(&omission.bucket) {
+            return Err(Error::NotFound(omission.to_string()));
+        }
+        Ok(())
+    }
+
     /// Checks that the chosen buckets are among all buckets of the archive.
     fn require_among(&self, found: &Names) -> Result<(), Error> {
         let Some(missing) = self.0.keys().find(|name| !found.contains(*name)) else { return Ok(()) };
@@ -189,6 +209,7 @@ fn check_start(reader: &mut Reader<&mut Input>, selection: &Selection) -> Result
         match reader.next_part().map_err(unreadable)? {
             Some(Part::Identities(archived)) => identities = archived,
             Some(Part::Record(Record::Bucket(bucket))) => drop(found.insert(bucket.name)),
+            Some(Part::Omission(omission)) => selection.check_available(&omission)?,
             Some(_) => {}
             None => {
                 selection.require_among(&found)?;
@@ -248,7 +269,7 @@ async fn check_buckets(node: &NodeHandle, names: &Names, replace: bool) -> Resul
             Err(error) => return Err(error),
         }
     }
-    repeat(START_PATIENCE, is_temporary, || protection::require_none(node, names.iter())).await
+    repeat(START_PATIENCE, is_temporary, || states::require_replaceable(node, names.iter())).await
 }
 
 /// A restoration in progress. It writes to new buckets with temporary names. Once all are complete,
@@ -266,6 +287,7 @@ struct Restoration<'a> {
     finished: Vec<BucketName>,
     /// The bucket that may have got its final name, though no reply says so.
     uncertain: Option<BucketName>,
+    omissions: Vec<Omission>,
 }
 
 impl Restoration<'_> {
@@ -273,7 +295,15 @@ impl Restoration<'_> {
         let mut found = Names::new();
         let mut keys = 0;
         while let Some(part) = archive.next_part().map_err(unreadable)? {
-            let Part::Record(Record::Bucket(bucket)) = part else { continue };
+            let bucket = match part {
+                Part::Record(Record::Bucket(bucket)) => bucket,
+                Part::Omission(omission) if selection.new_name(&omission.bucket).is_some() => {
+                    selection.check_available(&omission)?;
+                    self.omissions.push(omission);
+                    continue;
+                }
+                _ => continue,
+            };
             found.insert(bucket.name.clone());
             let Some(name) = selection.new_name(&bucket.name) else { continue };
             if !self.unfinished.contains_key(&name) {
@@ -283,7 +313,10 @@ impl Restoration<'_> {
             keys += self.write(archive, &name, name != bucket.name).await?;
         }
         selection.require_among(&found)?;
-        for name in self.unfinished.keys().cloned().collect::<Vec<_>>() {
+        // The upload may have taken hours.
+        let names: Names = self.unfinished.keys().cloned().collect();
+        check_buckets(self.node, &names, self.replace).await?;
+        for name in names {
             self.finish(name).await?;
         }
         for name in &self.protected {

@@ -4,15 +4,16 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::archive::{ArchivedBucket, Source, Writer, is_unfinished};
+use drey_core::archive::{Source, Writer, is_unfinished};
 use drey_core::internal::sorted::SortedSet;
 use drey_core::limits::VIEW_IDLE_MS_MAX;
+use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::operation::ReadMode;
 use futures_lite::future::block_on;
 
 use super::{spawn, stopped};
-use crate::calls::{functions, members, protection, quotas};
+use crate::calls::{functions, members, states};
 use crate::embedded::{Entries, IntoBytes};
 use crate::node::handle::NodeHandle;
 use crate::runtime;
@@ -41,7 +42,7 @@ impl Backup {
 
 impl NodeHandle {
     /// Starts a backup of these buckets, or of all buckets if there are no names, except those that
-    /// are being restored. Repeated names are ignored. A backup of all buckets also has the identities.
+    /// are being restored or lack the first copy of an import from etcd. The archive names the latter. Repeated names are ignored. A backup of all buckets also has the identities.
     ///
     /// The node reads its own copy, which includes every write that was acknowledged before. Each
     /// bucket is consistent.
@@ -95,34 +96,42 @@ async fn write(
             send(archive.identities(members.identities()))?;
         }
     }
-    let protected = protection::among(node, buckets.iter().map(|bucket| &bucket.name)).await?;
-    let policies = quotas::among(node, ReadMode::Linearizable, buckets.iter().map(|bucket| &bucket.name)).await?;
-    for BucketInfo { name, created_ms, default_ttl_ms, max_bytes, .. } in buckets {
+    for BucketInfo { name, .. } in buckets {
         let mut scan = Entries::export(node.clone(), name.clone());
-        let first = async { Ok((scan.next_page().await?, functions::read(node, name.clone()).await?)) };
-        let (mut page, functions) = match first.await {
-            // It was dropped after it was listed.
-            Err(error) if is_complete && matches!(Error::plain(&error), Error::BucketNotFound(_)) => continue,
-            first => first?,
+        let state = || states::of_bucket(node, ReadMode::Linearizable, &name);
+        let mut found = state().await?;
+        let first = match &found {
+            Some(state) if state.lacks_keys => Err(not_copied(&name)),
+            _ => async { Ok((scan.next_page().await?, functions::read(node, name.clone()).await?)) }.await,
         };
-        let version = scan.version().await?;
-        let is_protected = protected.contains(&name);
-        let limits = policies.get(&name).map(|policy| policy.with_limits(default_ttl_ms, max_bytes));
-        send(archive.bucket(&ArchivedBucket { name, created_ms, version, default_ttl_ms, max_bytes }))?;
+        if first.is_err() {
+            // An import may have begun again, or the bucket was dropped after it was listed.
+            found = state().await?;
+        }
+        let (state, (mut page, functions)) = match (found, first) {
+            (Some(state), Ok(first)) => (state, first),
+            (Some(state), Err(_)) if is_complete && state.lacks_keys => {
+                state.omission().into_iter().try_for_each(|omission| send(archive.omission(&omission)))?;
+                continue;
+            }
+            (None, _) if is_complete => continue,
+            (None, _) => return Err(Error::BucketNotFound(name.to_string())),
+            (Some(_), Err(error)) => return Err(error),
+        };
+        send(archive.begin_bucket(&state, scan.version().await?))?;
         while let Some(entries) = page {
             let started = Instant::now();
             send(archive.page(runtime::now().wall_ms, &entries))?;
             let waited = started.elapsed();
             page = scan.next_page().await.map_err(|error| explain(error, waited))?;
         }
-        functions.into_iter().try_for_each(|entry| send(archive.functions(&entry.value)))?;
-        if is_protected {
-            send(archive.protection())?;
-        }
-        limits.into_iter().try_for_each(|limits| send(archive.limits(limits)))?;
-        send(archive.end_bucket())?;
+        send(archive.finish_bucket(&state, functions.as_ref().map(|entry| &entry.value[..])))?;
     }
     send(archive.end())
+}
+
+fn not_copied(bucket: &BucketName) -> Error {
+    Error::Refused(format!("bucket {bucket} cannot be saved until its import from etcd has copied all keys"))
 }
 
 /// Returns the error of a scan after its reader has waited for so long to send the last part.

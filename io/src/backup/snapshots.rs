@@ -11,7 +11,8 @@ use futures_lite::future::block_on;
 use tempfile::NamedTempFile;
 use time::OffsetDateTime;
 
-use super::identities::{RestoredIdentities, WithIdentities};
+use super::RestoreReport;
+use super::identities::WithIdentities;
 use super::input::Input;
 use super::restore::{RestoreOptions, Restored, restore};
 use super::{Backup, spawn, stopped};
@@ -120,7 +121,7 @@ impl NodeHandle {
         name: &str,
         options: RestoreOptions,
         with: WithIdentities,
-    ) -> Result<(Restored, RestoredIdentities), Error> {
+    ) -> Result<(Restored, RestoreReport), Error> {
         let directory = self.snapshot_directory()?.ok_or_else(no_files)?;
         let path = path_of(&directory, name)?;
         let archive = match File::open(&path) {

@@ -8,14 +8,14 @@ use std::task::Poll;
 use bytes::Bytes;
 use drey_core::archive::is_unfinished;
 use drey_core::internal::sorted::IndirectSort;
-use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
+use drey_core::internal::{Command, Operation, Write};
 use drey_core::limits::BUCKET_NAME_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, ReadMode, WriteId};
-use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 
-use super::{Ask, wrong_reply};
+use super::Ask;
+use super::requests::{self, CreatedReply, FromReply, Request};
 use crate::runtime;
 
 /// The maximum number of buckets in one list. Their descriptions fit into a gRPC message of the
@@ -87,10 +87,8 @@ pub(crate) async fn create_any<A: Ask>(
         }
         None => Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms },
     };
-    match node.request(Operation::Write(Command { bucket, id, write })).await? {
-        Reply::Created { bucket, created } => Ok((bucket, created)),
-        other => Err(wrong_reply(&other)),
-    }
+    let reply = CreatedReply::from_reply(node.request(Operation::Write(Command { bucket, id, write })).await?)?;
+    Ok((reply.bucket, reply.created))
 }
 
 /// Drops a bucket with all its keys, and returns whether it existed. With `created_version`, only
@@ -101,11 +99,7 @@ pub async fn drop<A: Ask>(
     id: Option<WriteId>,
     created_version: Option<Version>,
 ) -> Result<bool, Error> {
-    let write = Write::DropBucket { created_version };
-    match node.request(Operation::Write(Command { bucket: given_name(name)?, id, write })).await? {
-        Reply::Dropped { existed } => Ok(existed),
-        other => Err(wrong_reply(&other)),
-    }
+    Ok(requests::write(node, given_name(name)?, id, requests::DropBucket { created_version }).await?.existed)
 }
 
 /// Gives a bucket another name in the same group. Can be repeated: see [`Write::RenameBucket`].
@@ -116,11 +110,7 @@ pub async fn rename<A: Ask>(
     created_version: Version,
     replace: bool,
 ) -> Result<BucketInfo, Error> {
-    let write = Write::RenameBucket { to, created_version, replace };
-    match node.request(Operation::Write(Command { bucket, id: None, write })).await? {
-        Reply::Created { bucket, .. } => Ok(bucket),
-        other => Err(wrong_reply(&other)),
-    }
+    Ok(requests::write(node, bucket, None, requests::RenameBucket { to, created_version, replace }).await?.bucket)
 }
 
 /// Lets all later writes to a bucket have higher versions than `last`. Can be repeated.
@@ -131,12 +121,7 @@ pub(crate) async fn skip_versions<A: Ask>(node: &A, bucket: BucketName, last: Ve
 
 /// Describes one bucket.
 pub async fn describe<A: Ask>(node: &A, bucket: BucketName) -> Result<BucketInfo, Error> {
-    let group = group_of(&bucket, node.groups());
-    let read = Operation::Read(group, ReadMode::Linearizable, ReadOp::DescribeBucket { bucket });
-    match node.request(read).await? {
-        Reply::Buckets(mut buckets) if buckets.len() == 1 => Ok(buckets.remove(0)),
-        other => Err(wrong_reply(&other)),
-    }
+    requests::read(node, ReadMode::Linearizable, requests::DescribeBucket { bucket }).await
 }
 
 /// Lists the buckets whose names begin with `prefix`, in the order of their names. If one group
@@ -145,15 +130,12 @@ pub async fn list<A: Ask>(node: &A, prefix: &str) -> Result<Vec<BucketInfo>, Err
     // Each group gets a copy, and a prefix that is longer than any name matches none.
     let prefix: String = prefix.chars().take(BUCKET_NAME_BYTES_MAX + 1).collect();
     let answers = (1..=node.groups()).map(|group| {
-        let op = ReadOp::ListBuckets { prefix: prefix.clone() };
-        node.request(Operation::Read(GroupId(group), ReadMode::Linearizable, op))
+        let list = requests::ListBuckets { prefix: prefix.clone() };
+        list.send(move |read| node.request(Operation::Read(GroupId(group), ReadMode::Linearizable, read)))
     });
     let mut buckets: Vec<BucketInfo> = Vec::new();
     for answer in join_all(answers).await {
-        match answer? {
-            Reply::Buckets(found) => buckets.extend(found),
-            other => return Err(wrong_reply(&other)),
-        }
+        buckets.extend(answer?);
         if buckets.len() > BUCKETS_LISTED_MAX {
             return Err(Error::invalid(format!("more than {BUCKETS_LISTED_MAX} buckets match: use longer prefixes")));
         }

@@ -2,32 +2,20 @@
 
 use std::collections::BTreeMap;
 
-use drey_core::internal::{Command, Entry, Operation, ReadOp, Reply, Write};
+use drey_core::internal::{Command, Entry, Operation, Write};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BucketInfo, HistoryInfo, KeyHistory, Moment, ReadMode, WriteId};
-use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 
 pub use crate::released::get_at;
 
+use super::Ask;
 use super::buckets::join_all;
-use super::{Ask, wrong_reply};
+use super::requests::{self, FromReply, read};
 
-async fn read<A: Ask>(node: &A, mode: ReadMode, read: ReadOp) -> Result<Reply, Error> {
-    let bucket = read.bucket().expect("each read of a history has its bucket");
-    node.request(Operation::Read(group_of(bucket, node.groups()), mode, read)).await
-}
-
-fn histories(reply: Reply) -> Result<Vec<Option<HistoryInfo>>, Error> {
-    match reply {
-        Reply::Histories(histories) => Ok(histories),
-        other => Err(wrong_reply(&other)),
-    }
-}
-
-fn read_histories(buckets: Vec<BucketName>) -> ReadOp {
-    ReadOp::Histories { bucket: buckets[0].clone(), buckets, bytes_max: usize::MAX }
+fn read_histories(buckets: Vec<BucketName>) -> requests::Histories {
+    requests::Histories { bucket: buckets[0].clone(), buckets }
 }
 
 /// Reads keys of a past state. Returns its version, and their entries in the same order.
@@ -43,10 +31,8 @@ pub async fn entries_at<A: Ask>(
     if count > GET_MANY_KEYS_MAX {
         return Err(Error::invalid(format!("{count} keys were requested; the maximum is {GET_MANY_KEYS_MAX}")));
     }
-    match read(node, mode, ReadOp::GetAt { bucket, keys, at, bytes_max: usize::MAX }).await? {
-        Reply::EntriesAt { version, entries } => Ok((version, entries)),
-        other => Err(wrong_reply(&other)),
-    }
+    let reply = read(node, mode, requests::GetAt { bucket, keys, at }).await?;
+    Ok((reply.version, reply.entries))
 }
 
 /// Returns the version of a moment, if it can be read.
@@ -62,15 +48,12 @@ pub async fn of_key<A: Ask>(
     before: Option<Version>,
     limit: u64,
 ) -> Result<KeyHistory, Error> {
-    match read(node, mode, ReadOp::KeyHistory { bucket, key, before, limit, bytes_max: usize::MAX }).await? {
-        Reply::KeyHistory(history) => Ok(history),
-        other => Err(wrong_reply(&other)),
-    }
+    read(node, mode, requests::KeyHistory { bucket, key, before, limit }).await
 }
 
 /// Describes the history of a bucket. None: it has none, or does not exist.
 pub async fn describe<A: Ask>(node: &A, bucket: BucketName) -> Result<Option<HistoryInfo>, Error> {
-    Ok(histories(read(node, ReadMode::Linearizable, read_histories(vec![bucket])).await?)?.pop().flatten())
+    Ok(read(node, ReadMode::Linearizable, read_histories(vec![bucket])).await?.pop().flatten())
 }
 
 /// Describes the history of a bucket for the reply to its creation. The write has succeeded, so this
@@ -112,7 +95,7 @@ pub async fn describe_all_in<A: Ask>(
     let reads = names.values().map(|names| read(node, mode, read_histories(names.clone())));
     let mut found = BTreeMap::new();
     for (reply, group) in join_all(reads).await.into_iter().zip(names.keys()) {
-        found.insert(*group, histories(reply?)?.into_iter());
+        found.insert(*group, reply?.into_iter());
     }
     let with_history = |bucket: BucketInfo| {
         let history = found.get_mut(&bucket.group).and_then(Iterator::next).flatten();
@@ -129,7 +112,8 @@ pub async fn set<A: Ask>(
     keep_ms: Option<u64>,
 ) -> Result<Option<HistoryInfo>, Error> {
     let write = Write::SetHistory { keep_ms }.checked()?;
-    Ok(histories(node.request(Operation::Write(Command { bucket, id, write })).await?)?.pop().flatten())
+    let reply = node.request(Operation::Write(Command { bucket, id, write })).await?;
+    Ok(Vec::<Option<HistoryInfo>>::from_reply(reply)?.pop().flatten())
 }
 
 /// Removes the states before a moment.
@@ -139,7 +123,5 @@ pub async fn compact<A: Ask>(
     id: Option<WriteId>,
     to: Moment,
 ) -> Result<HistoryInfo, Error> {
-    let write = Write::Compact { to };
-    let reply = node.request(Operation::Write(Command { bucket, id, write })).await?;
-    histories(reply)?.pop().flatten().ok_or_else(|| wrong_reply(&Reply::Histories(Vec::new())))
+    requests::write(node, bucket, id, requests::Compact { to }).await
 }

@@ -3,17 +3,19 @@
 use std::fmt;
 use std::sync::Arc;
 
-use drey_core::internal::{Command, Operation, ReadOp, Reply};
+use drey_core::internal::Operation;
 use drey_core::limits::NODE_NAME_BYTES_MAX;
 use drey_core::operation::ReadMode;
-use drey_core::placement::{SYSTEM_GROUP, all_groups};
+use drey_core::placement::all_groups;
 use drey_core::printable::printable;
 use drey_core::system::{Members, SystemWrite};
 use drey_core::{Error, GroupId, NodeId};
 
-use super::{Ask, wrong_reply};
+use super::Ask;
+use super::requests;
 #[cfg(feature = "join")]
 pub use crate::membership::add_member::{Joined, NewMember, join};
+use drey_core::name::BucketName;
 
 /// A reference to a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,11 +43,8 @@ pub async fn remove<A: Ask>(node: &A, member: MemberRef) -> Result<(NodeId, Arc<
         // In this node's own list, the name may still belong to a member that was replaced.
         MemberRef::Name(name) => find_now(node, &name).await?,
     };
-    let write = SystemWrite::Leave { member };
-    match node.request(Operation::Write(Command::system(write))).await? {
-        Reply::Members { id, members } => Ok((id, members)),
-        other => Err(wrong_reply(&other)),
-    }
+    let reply = requests::write(node, BucketName::DEFAULT, None, SystemWrite::Leave { member }).await?;
+    Ok((reply.id, reply.members))
 }
 
 /// Finds a member by its name: first in the list that this node knows, which needs no leader, then
@@ -67,11 +66,7 @@ async fn find_now<A: Ask>(node: &A, name: &str) -> Result<NodeId, Error> {
 
 /// Reads the current members from the system group, which needs a quorum.
 pub(crate) async fn members_now<A: Ask>(node: &A) -> Result<Arc<Members>, Error> {
-    let read = Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members);
-    match node.request(read).await? {
-        Reply::Members { members, .. } => Ok(members),
-        other => Err(wrong_reply(&other)),
-    }
+    Ok(requests::read(node, ReadMode::Linearizable, requests::Members {}).await?.members)
 }
 
 /// Requests that a member becomes the leader of one group, or of all groups. Best effort: the

@@ -14,6 +14,11 @@ pub mod members;
 pub mod protection;
 #[doc(hidden)]
 pub mod quotas;
+mod replies;
+#[doc(hidden)]
+pub mod requests;
+#[doc(hidden)]
+pub mod states;
 pub mod watch;
 
 pub use crate::released::unexpected;
@@ -31,6 +36,7 @@ pub trait Ask {
     fn groups(&self) -> u32;
 
     /// Sends an operation to the shard that owns its group, and returns the reply.
+    #[allow(deprecated, reason = "it is released")]
     fn ask(&self, operation: released::Operation) -> impl Future<Output = Result<released::Reply, Error>>;
 
     /// Like [`Ask::ask`], with the engine's types.
@@ -52,6 +58,7 @@ impl Ask for NodeHandle {
         NodeHandle::groups(self)
     }
 
+    #[allow(deprecated, reason = "it is released")]
     async fn ask(&self, operation: released::Operation) -> Result<released::Reply, Error> {
         self.perform(operation.into()).await.map(Into::into)
     }

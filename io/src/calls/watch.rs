@@ -66,7 +66,7 @@ impl Watcher {
             return Err(Error::BucketNotFound(self.read.bucket.to_string()));
         }
         let mode = if self.read.from.is_none() { ReadMode::Linearizable } else { ReadMode::Local };
-        Ok(Operation::Read(self.group, mode, ReadOp::Changes(Box::new(self.read.clone()))))
+        Ok(Operation::Read(self.group, mode, ReadOp::changes(Box::new(self.read.clone()))))
     }
 
     /// Returns the size of the changes that the next read returns.
@@ -103,7 +103,9 @@ impl Watcher {
                 Ok(changes)
             }
             Reply::TooLarge { bytes, read } => {
-                let ReadOp::Changes(read) = *read else { return Err(wrong_reply(&Reply::TooLarge { bytes, read })) };
+                let ReadOp::Changes { read, .. } = *read else {
+                    return Err(wrong_reply(&Reply::TooLarge { bytes, read }));
+                };
                 self.read = ChangesRead { bytes_max: bytes, ..*read };
                 Ok(self.no_changes())
             }

@@ -4,10 +4,9 @@ use std::ops::RangeBounds;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_core::internal::{Command, Entry, Operation, ReadOp, Reply, Write};
+use drey_core::internal::{Command, Entry, Operation, ReadOp, Write};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{Branch, Condition, ReadMode, Transaction};
-use drey_core::placement::group_of;
 use drey_core::{Error, Version};
 
 use super::range::key_range;
@@ -15,7 +14,7 @@ use super::{
     Batch, BatchReply, DeleteOptions, DeleteRangeOptions, DeleteRangeReply, DeleteReply, Entries, IntoBytes,
     PutOptions, PutReply, Scan, Txn, TxnReply, Watch, WatchStream,
 };
-use crate::calls::wrong_reply;
+use crate::calls::requests::{self, FromReply, Request, TransactionReply};
 use crate::config::whole_ms;
 use crate::node::handle::NodeHandle;
 
@@ -42,10 +41,9 @@ impl Bucket {
     /// As described for [`Bucket`], like those of all calls.
     pub async fn get(&self, key: impl IntoBytes, read: ReadMode) -> Result<Option<crate::Entry>, Error> {
         let key = Key::new(key.into_bytes())?;
-        match self.read(read, |bucket| ReadOp::Get { bucket, key }).await? {
-            Reply::Entry(entry) => entry.iter().try_for_each(Entry::check_plain).map(|()| entry.map(Into::into)),
-            other => Err(wrong_reply(&other)),
-        }
+        let entry = self.read(read, |bucket| requests::Get { bucket, key }).await?;
+        entry.iter().try_for_each(Entry::check_plain)?;
+        Ok(entry.map(Into::into))
     }
 
     /// Reads several keys from one view of the bucket, in the order asked.
@@ -58,10 +56,8 @@ impl Bucket {
         read: ReadMode,
     ) -> Result<Vec<Option<crate::Entry>>, Error> {
         let keys = all_keys(keys)?;
-        match self.read(read, |bucket| ReadOp::GetMany { bucket, keys }).await? {
-            Reply::Entries(entries) => Ok(entries.into_iter().map(|entry| entry.map(Into::into)).collect()),
-            other => Err(wrong_reply(&other)),
-        }
+        let entries = self.read(read, |bucket| requests::GetMany { bucket, keys }).await?;
+        Ok(entries.into_iter().map(|entry| entry.map(Into::into)).collect())
     }
 
     /// Reads the keys that begin with `prefix`, in order.
@@ -161,12 +157,8 @@ impl Bucket {
     ) -> Result<PutReply, Error> {
         let PutOptions { ttl, condition, return_previous } = options;
         let (key, value, ttl_ms) = (Key::new(key.into_bytes())?, value.into_bytes(), ttl.map(whole_ms));
-        match self.write(Write::Put { key, value, ttl_ms, condition, return_previous }).await? {
-            Reply::Put { applied, version, previous } => {
-                Ok(PutReply { applied, version, previous: previous.map(Into::into) })
-            }
-            other => Err(wrong_reply(&other)),
-        }
+        let reply = self.write(requests::Put { key, value, ttl_ms, condition, return_previous }).await?;
+        Ok(PutReply { applied: reply.applied, version: reply.version, previous: reply.previous.map(Into::into) })
     }
 
     /// Writes several keys, all or none. Returns the version of the write.
@@ -204,12 +196,8 @@ impl Bucket {
     pub async fn delete_with(&self, key: impl IntoBytes, options: DeleteOptions) -> Result<DeleteReply, Error> {
         let DeleteOptions { condition, return_previous } = options;
         let key = Key::new(key.into_bytes())?;
-        match self.write(Write::Delete { key, condition, return_previous }).await? {
-            Reply::Delete { applied, existed, previous, .. } => {
-                Ok(DeleteReply { applied, existed, previous: previous.map(Into::into) })
-            }
-            other => Err(wrong_reply(&other)),
-        }
+        let reply = self.write(requests::Delete { key, condition, return_previous }).await?;
+        Ok(DeleteReply { applied: reply.applied, existed: reply.existed, previous: reply.previous.map(Into::into) })
     }
 
     /// Deletes several keys, all at once. Returns how many existed.
@@ -262,10 +250,8 @@ impl Bucket {
         options: DeleteRangeOptions,
     ) -> Result<DeleteRangeReply, Error> {
         let DeleteRangeOptions { return_keys, in_steps } = options;
-        match self.write(Write::DeleteRange { range, return_keys, in_steps }).await? {
-            Reply::DeleteRange { deleted, keys, more, .. } => Ok(DeleteRangeReply { deleted, keys, more }),
-            other => Err(wrong_reply(&other)),
-        }
+        let reply = self.write(requests::DeleteRange { range, return_keys, in_steps }).await?;
+        Ok(DeleteRangeReply { deleted: reply.deleted, keys: reply.keys, more: reply.more })
     }
 
     /// Sets the time to live of an existing key, from now on. With `None`, it never expires.
@@ -275,10 +261,7 @@ impl Bucket {
     /// As [`Bucket::put_with_ttl`].
     pub async fn expire(&self, key: impl IntoBytes, ttl: Option<Duration>) -> Result<bool, Error> {
         let (key, ttl_ms) = (Key::new(key.into_bytes())?, ttl.map(whole_ms));
-        match self.write(Write::Expire { key, ttl_ms, condition: None }).await? {
-            Reply::Expire { existed, .. } => Ok(existed),
-            other => Err(wrong_reply(&other)),
-        }
+        Ok(self.write(requests::Expire { key, ttl_ms, condition: None }).await?.existed)
     }
 
     /// Adds to a value that is a decimal number, and returns the sum. A missing value counts as 0.
@@ -306,10 +289,8 @@ impl Bucket {
     /// [`Error::InvalidArgument`] for more than 250,000 operations or 64 MiB.
     pub async fn batch(&self, batch: Batch) -> Result<BatchReply, Error> {
         let ops = batch.into_ops()?;
-        match self.write(Write::Batch { ops }).await? {
-            Reply::Batch { version, results } => Ok(BatchReply { version, results }),
-            other => Err(wrong_reply(&other)),
-        }
+        let reply = self.write(requests::Batch { ops }).await?;
+        Ok(BatchReply { version: reply.version, results: reply.results })
     }
 
     /// Compares, then applies one of two batches, all at once.
@@ -318,10 +299,8 @@ impl Bucket {
     /// As [`Bucket::batch`].
     pub async fn txn(&self, txn: Txn) -> Result<TxnReply, Error> {
         let (compare, success, failure) = txn.into_parts()?;
-        match self.write(Write::Txn { compare, success, failure }).await? {
-            Reply::Txn { succeeded, version, results } => Ok(TxnReply { succeeded, version, results }),
-            other => Err(wrong_reply(&other)),
-        }
+        let reply = self.write(requests::Txn { compare, success, failure }).await?;
+        Ok(TxnReply { succeeded: reply.succeeded, version: reply.version, results: reply.results })
     }
 
     /// Like [`Bucket::txn`], with ranges and nested transactions. Also returns the version after it.
@@ -329,20 +308,25 @@ impl Bucket {
     /// # Errors
     /// As [`Bucket::batch`].
     pub async fn transaction(&self, transaction: Transaction) -> Result<(Branch, Version), Error> {
-        match self.write(Write::Transaction(transaction).checked()?).await? {
-            Reply::Transaction { version, branch } => Ok((branch, version)),
-            other => Err(wrong_reply(&other)),
-        }
+        let write = Write::Transaction(transaction).checked()?;
+        let reply =
+            self.node.perform(Operation::Write(Command { bucket: self.name.clone()?, id: None, write })).await?;
+        let TransactionReply { version, branch } = TransactionReply::from_reply(reply)?;
+        Ok((branch, version))
     }
 
-    async fn read(&self, read: ReadMode, op: impl FnOnce(BucketName) -> ReadOp) -> Result<Reply, Error> {
-        let bucket = self.name.clone()?;
-        let group = group_of(&bucket, self.node.groups());
-        self.node.perform(Operation::Read(group, read, op(bucket))).await
+    async fn read<R: Request<Operation = ReadOp>>(
+        &self,
+        mode: ReadMode,
+        read: impl FnOnce(BucketName) -> R,
+    ) -> Result<R::Reply, Error> {
+        let operation = requests::routed(self.node.groups(), mode, read(self.name.clone()?).into_operation());
+        R::Reply::from_reply(self.node.perform(operation).await?)
     }
 
-    async fn write(&self, write: Write) -> Result<Reply, Error> {
-        self.node.perform(Operation::Write(Command { bucket: self.name.clone()?, id: None, write })).await
+    async fn write<W: Request<Operation = Write>>(&self, write: W) -> Result<W::Reply, Error> {
+        let command = Command { bucket: self.name.clone()?, id: None, write: write.into_operation() };
+        W::Reply::from_reply(self.node.perform(Operation::Write(command)).await?)
     }
 }
 

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::vec;
 
-use drey_core::internal::{Entry, Operation, Page, ReadOp, Reply};
+use drey_core::internal::{Entry, Operation, Page, ReadOp};
 use drey_core::name::BucketName;
 use drey_core::operation::ReadMode;
 use drey_core::placement::{group_of, shard_of};
@@ -14,7 +14,7 @@ use drey_core::{Error, GroupId, Version, ViewId};
 use futures_lite::Stream;
 
 use super::Scan;
-use crate::calls::wrong_reply;
+use crate::calls::requests::FromReply;
 use crate::config::whole_ms;
 use crate::node::handle::NodeHandle;
 use crate::threads::mailbox::reply;
@@ -77,12 +77,7 @@ impl Entries {
 
     fn fetch(&mut self, read: ReadMode, op: ReadOp) {
         let (node, operation) = (self.node.clone(), Operation::Read(self.group, read, op));
-        self.fetching = Some(Box::pin(async move {
-            match node.perform(operation).await? {
-                Reply::Page(page) => Ok(page),
-                other => Err(wrong_reply(&other)),
-            }
-        }));
+        self.fetching = Some(Box::pin(async move { Page::from_reply(node.perform(operation).await?) }));
     }
 
     /// Returns the next entry, or `None` after the last one. After an error there are none.

@@ -9,7 +9,7 @@ use std::time::Instant;
 use drey_core::Error;
 use drey_core::internal::{Command, Operation, Reply, Write};
 
-use crate::calls::wrong_reply;
+use crate::calls::requests::{FromReply, SessionReply};
 use crate::config::whole_ms;
 use crate::node::handle::NodeHandle;
 use crate::node::sessions::{NextStep, SessionWrite};
@@ -81,8 +81,7 @@ impl NodeHandle {
                 NextStep::Open(opening) => {
                     let open = Command { bucket: command.bucket.clone(), id: None, write: Write::OpenSession };
                     match self.request(Operation::Write(open), left_ms(until)).await {
-                        Ok(Reply::SessionOpened { session }) => opening.opened(session),
-                        Ok(other) => return Err(wrong_reply(&other)),
+                        Ok(reply) => opening.opened(SessionReply::from_reply(reply)?.session),
                         // The write itself was not sent.
                         Err(Error::OutcomeUnknown) => return Err(Error::NoLeader),
                         Err(error) => return Err(error),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drey_core::internal::{Command, Operation, ReadOp, Reply};
+use drey_core::internal::{Command, Operation, ReadOp};
 use drey_core::operation::ReadMode;
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::system::{Members, SystemWrite, check_address, check_name};
@@ -10,8 +10,9 @@ use drey_core::{Error, Incarnation, NodeId};
 
 use super::invitee::Invitation;
 use super::inviter::InvitedMember;
+use crate::calls::Ask;
 use crate::calls::members::members_now;
-use crate::calls::{Ask, wrong_reply};
+use crate::calls::requests::{FromReply, MembersReply};
 use crate::node::handle::NodeHandle;
 use crate::status::NodeStatus;
 
@@ -102,17 +103,15 @@ pub async fn join<A: Ask>(node: &A, new: NewMember) -> Result<Joined, Error> {
             (Operation::Write(Command::system(write)), None)
         }
     };
-    match node.request(operation).await? {
-        Reply::Members { id, members } => Ok(Joined {
-            id: invited.map_or(id, |invited| NodeId(invited.id)),
-            cluster: status.cluster,
-            members,
-            groups: node.groups(),
-            epoch: status.epoch,
-            already_member: invited.is_some_and(|invited| invited.already_member),
-        }),
-        other => Err(wrong_reply(&other)),
-    }
+    let MembersReply { id, members } = MembersReply::from_reply(node.request(operation).await?)?;
+    Ok(Joined {
+        id: invited.map_or(id, |invited| NodeId(invited.id)),
+        cluster: status.cluster,
+        members,
+        groups: node.groups(),
+        epoch: status.epoch,
+        already_member: invited.is_some_and(|invited| invited.already_member),
+    })
 }
 
 /// Invites a running node, unless it is already a member.

@@ -22,6 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::join::{JoinAttempt, JoinError};
 use super::rejoin::{RepairError, clear};
 use crate::ClientId;
+use crate::calls::requests::FromReply;
 use crate::config::Config;
 use crate::files::damaged_store;
 use crate::files::identity::{BeforeJoin, INVITATION_FILE, IdentityError, StandaloneNode, json_file};
@@ -256,10 +257,8 @@ impl<'a> PausedWrites<'a> {
     async fn statuses(&self) -> Result<Vec<ShardStatus>, Error> {
         let mut statuses = Vec::new();
         for shard in (0..self.shard.node.shared.shards).map(ShardId) {
-            match self.shard.node.call_shard(shard, Operation::PauseWrites(true), CALL_TIMEOUT_MS).await? {
-                Reply::Status(status) => statuses.push(status),
-                other => return Err(Error::NotReady(format!("unexpected reply: {other:?}"))),
-            }
+            let reply = self.shard.node.call_shard(shard, Operation::PauseWrites(true), CALL_TIMEOUT_MS).await?;
+            statuses.push(ShardStatus::from_reply(reply)?);
         }
         Ok(statuses)
     }

@@ -25,7 +25,7 @@ use drey_core::{Event, GroupId, NodeId, ReadRound};
 pub(crate) use bucket_sizes::BucketSizes;
 pub use histogram::{Counter, Durations, Histogram};
 pub(crate) use requests::Totals;
-pub use requests::{RequestCount, Requests, Started, label_of};
+pub use requests::{RequestCount, Requests, Started, TASK_LABEL, label_of};
 
 pub use crate::released::name_of;
 pub(crate) use round_trips::RoundTrips;

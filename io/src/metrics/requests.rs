@@ -3,8 +3,8 @@
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
+use drey_core::internal::WRITE_NAMES;
 use drey_core::internal::{Operation, ReadOp};
-use drey_core::operation::Write;
 
 use super::{Counter, Durations, Histogram, Protocol};
 
@@ -14,11 +14,15 @@ const READS: [&str; 7] = ["get", "get_many", "scan", "list_buckets", "describe_b
 /// The number of [`READS`] that read keys. They come first.
 const KEY_READS: usize = 3;
 
-/// The number of [`Write::NAMES`] that write keys. They come first.
+/// The number of [`WRITE_NAMES`] that write keys. They come first.
 const KEY_WRITES: usize = 6;
 
+/// Tasks count as transactions.
+#[doc(hidden)]
+pub const TASK_LABEL: &str = "txn";
+
 /// The number of all kinds of operations.
-const OPERATIONS: usize = Write::NAMES.len() + READS.len();
+const OPERATIONS: usize = WRITE_NAMES.len() + READS.len();
 
 /// The outcomes of an operation: `ok`, or the code of an error.
 const CODES: [&str; 22] = [
@@ -82,6 +86,12 @@ impl Started {
     pub fn of(protocol: Protocol, operation: &Operation) -> Started {
         Started { protocol, operation: position_of(operation), began: Instant::now() }
     }
+
+    /// Returns a task that starts now.
+    #[doc(hidden)]
+    pub fn of_task(protocol: Protocol) -> Started {
+        Started { protocol, operation: position_of_write(TASK_LABEL), began: Instant::now() }
+    }
 }
 
 /// The number of operations with the same protocol, kind and outcome.
@@ -117,7 +127,7 @@ impl Requests {
         self.counts[protocol as usize][operation][code].add(1);
         let took = began.elapsed();
         self.durations[operation].record(took);
-        match operation.checked_sub(Write::NAMES.len()) {
+        match operation.checked_sub(WRITE_NAMES.len()) {
             _ if protocol == Protocol::Redis => {}
             None if operation < KEY_WRITES => self.writes.record(took),
             Some(..KEY_READS) => self.reads.record(took),
@@ -168,7 +178,7 @@ impl Requests {
 
 /// Returns the names of all kinds of operations, with their positions.
 fn operations() -> impl Iterator<Item = (usize, &'static str)> {
-    Write::NAMES.into_iter().chain(READS).enumerate()
+    WRITE_NAMES.into_iter().chain(READS).enumerate()
 }
 
 /// Returns the name of an operation in metrics.
@@ -177,16 +187,17 @@ pub fn label_of(operation: &Operation) -> &'static str {
     operations().nth(position_of(operation)).map_or("other", |(_, name)| name)
 }
 
-/// Returns the position of an operation in [`Write::NAMES`] followed by [`READS`].
+fn position_of_write(name: &str) -> usize {
+    WRITE_NAMES.iter().position(|known| *known == name).unwrap_or(OPERATIONS - 1)
+}
+
+/// Returns the position of an operation in [`WRITE_NAMES`] followed by [`READS`].
 fn position_of(operation: &Operation) -> usize {
     let read = match operation {
-        Operation::Write(command) => {
-            let name = command.write.name();
-            return Write::NAMES.iter().position(|known| *known == name).unwrap_or(OPERATIONS - 1);
-        }
-        Operation::Read(_, _, ReadOp::Get { .. } | ReadOp::GetUpTo { .. }) => 0,
+        Operation::Write(command) => return position_of_write(command.write.name()),
+        Operation::Read(_, _, ReadOp::Get { .. }) => 0,
         Operation::Read(_, _, ReadOp::Keyspace { read, .. }) if read.is_small() => 0,
-        Operation::Read(_, _, ReadOp::GetMany { .. } | ReadOp::GetManyUpTo { .. } | ReadOp::GetAt { .. }) => 1,
+        Operation::Read(_, _, ReadOp::GetMany { .. } | ReadOp::GetAt { .. }) => 1,
         Operation::Read(_, _, ReadOp::KeyHistory { .. } | ReadOp::Export { .. } | ReadOp::Elements { .. }) => 1,
         Operation::Read(_, _, ReadOp::Scan { .. } | ReadOp::ScanAt { .. } | ReadOp::ScanNext { .. }) => 2,
         Operation::Read(_, _, ReadOp::Keyspace { .. }) => 2,
@@ -195,7 +206,7 @@ fn position_of(operation: &Operation) -> usize {
         Operation::Status => 5,
         _ => 6,
     };
-    Write::NAMES.len() + read
+    WRITE_NAMES.len() + read
 }
 
 #[cfg(test)]

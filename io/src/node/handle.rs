@@ -13,6 +13,7 @@ use futures_lite::future::poll_once;
 
 use super::quorum_error;
 use super::shared::Shared;
+use crate::calls::requests::FromReply;
 use crate::metrics::Measured;
 use crate::metrics::activity::ActivityStep;
 use crate::read_pool::ClientId;
@@ -92,10 +93,7 @@ impl NodeHandle {
     pub async fn status(&self) -> Result<NodeStatus, Error> {
         let mut shards = Vec::new();
         for shard in (0..self.shared.shards).map(ShardId) {
-            match self.call_shard(shard, Operation::Status, STATUS_TIMEOUT_MS).await? {
-                Reply::Status(status) => shards.push(status),
-                other => return Err(Error::NotReady(format!("unexpected reply: {other:?}"))),
-            }
+            shards.push(FromReply::from_reply(self.call_shard(shard, Operation::Status, STATUS_TIMEOUT_MS).await?)?);
         }
         Ok(self.shared.status(shards))
     }

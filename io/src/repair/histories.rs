@@ -1,8 +1,8 @@
 //! Writes the readable buckets with history of a damaged node to an archive.
 
 use bytes::Bytes;
-use drey_core::archive::{ArchivedBucket, Source, Writer};
-use drey_core::machine::{Bucket, Machine};
+use drey_core::archive::{Source, Writer};
+use drey_core::machine::{Failure, Machine};
 use drey_core::name::BucketName;
 use drey_core::recovery::salvage::salvage_history;
 use drey_core::store::{Read, StoreError};
@@ -26,6 +26,11 @@ impl<'a> HistoryArchive<'a> {
         if !salvage_history(store, machine, name, &mut drop)? {
             return Ok(());
         }
+        let (state, functions) = match machine.state_and_functions(store, name) {
+            Ok(found) => found,
+            Err(Failure::Store(error)) => return Err(error),
+            Err(Failure::Refused(_)) => return Ok(()),
+        };
         let (now_ms, write) = (runtime::now().wall_ms, &mut *self.write);
         let writer = self.writer.get_or_insert_with(|| {
             let program = env!("CARGO_PKG_VERSION").to_owned();
@@ -33,12 +38,9 @@ impl<'a> HistoryArchive<'a> {
             write(start);
             writer
         });
-        let Bucket { created_ms, default_ttl_ms, max_bytes, .. } = machine.buckets()[name];
-        let version = machine.version_of(name);
-        write(writer.bucket(&ArchivedBucket { name: name.clone(), created_ms, version, default_ttl_ms, max_bytes }));
+        write(writer.begin_bucket(&state, machine.version_of(name)));
         salvage_history(store, machine, name, &mut |entries| write(writer.entries(now_ms, &entries)))?;
-        machine.policy(name).inspect(|policy| write(writer.limits(policy.with_limits(default_ttl_ms, max_bytes))));
-        write(writer.end_bucket());
+        write(writer.finish_bucket(&state, functions.as_deref()));
         Ok(())
     }
 

@@ -1,7 +1,6 @@
 //! The data that a stopped node has of each group. After the permanent loss of a majority, an
 //! operator compares these to choose the node that continues.
 
-use drey_core::placement::SYSTEM_GROUP;
 use drey_core::recovery::quorum_loss::RecoveredGroup;
 use serde::{Deserialize, Serialize};
 
@@ -83,6 +82,9 @@ impl NodeFiles {
             name: member.name.clone(),
             address: member.address.clone(),
         });
+        // While a member joins or leaves, the groups differ. One group without its quorum is enough to need a recovery.
+        // Of equal lists, this takes that of the system group.
+        let most_voters = groups.values().rev().map(|group| &group.voters).max_by_key(|voters| voters.len());
         Ok(Survivor {
             cluster: identity.cluster().to_string(),
             epoch: identity.epoch,
@@ -90,7 +92,7 @@ impl NodeFiles {
             name: identity.name.clone(),
             data_dir: self.data_dir().display().to_string(),
             members: members.collect(),
-            voters: groups.get(&SYSTEM_GROUP).iter().flat_map(|group| &group.voters).map(|voter| voter.0).collect(),
+            voters: most_voters.into_iter().flatten().map(|voter| voter.0).collect(),
             groups: groups.iter().map(|(group, found)| SurvivingGroup::of(group.0, found)).collect(),
         })
     }

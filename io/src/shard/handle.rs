@@ -207,13 +207,8 @@ impl ShardHandle {
     ) {
         let has_served = &self.node.shared.has_served;
         // A node asks for these itself.
-        let is_own = || {
-            matches!(
-                operation,
-                Operation::Status
-                    | Operation::Read(_, _, ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. })
-            )
-        };
+        let is_own =
+            || matches!(operation, Operation::Status | Operation::Read(_, _, ReadOp::States { is_of_group: true, .. }));
         if !has_served.load(Ordering::Relaxed) && !is_own() {
             has_served.store(true, Ordering::Relaxed);
         }

@@ -59,12 +59,7 @@ impl Admitted {
 
     /// Returns whether all are of the kinds that the search for findings makes. Clients seldom do.
     pub(crate) fn is_for_findings(&self) -> bool {
-        self.reads.iter().all(|(_, read)| {
-            matches!(
-                read,
-                ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } | ReadOp::Histories { .. }
-            )
-        })
+        self.reads.iter().all(|(_, read)| matches!(read, ReadOp::States { is_of_group: true, .. }))
     }
 }
 

@@ -1,12 +1,20 @@
-//! The flags of Consul's API, for imports and comparisons.
+//! What the other protocols store with keys: for imports, comparisons and screens.
 
 use bytes::Bytes;
 
 use crate::logic::Kind;
-use crate::proto::{FlaggedEntry, PutWithFlagsRequest, ScanFlagsRequest, ScanFlagsResponse};
+use crate::proto::{
+    DescribeKeyRequest, FlaggedEntry, KeyFacts, PutWithFlagsRequest, ReadMode, ScanFlagsRequest, ScanFlagsResponse,
+};
 use crate::{Bucket, Error};
 
 impl Bucket {
+    /// Returns the lease, the lock and the flags of a key, or the consumer groups of its stream.
+    pub async fn key_facts(&self, key: Bytes, read: ReadMode) -> Result<KeyFacts, Error> {
+        let request = DescribeKeyRequest { bucket: self.name().to_owned(), key, read: read.into() };
+        self.client.call(Kind::Read, Some(self.name()), request).await
+    }
+
     /// A repeat changes nothing, because a put of the present value and flags is no change.
     #[doc(hidden)]
     pub async fn put_with_flags(&self, entries: Vec<FlaggedEntry>) -> Result<(), Error> {

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use xxhash_rust::xxh3::xxh3_64;
+pub(crate) use drey_service::internal::consul::session_uuid as format;
 
 use crate::response::{Failure, Served};
 
@@ -12,15 +12,6 @@ pub(crate) const FOREIGN: u64 = u64::MAX;
 /// Returns the id for the lease of a new session.
 pub(crate) fn random() -> u64 {
     (RandomState::new().hash_one(()) >> 1).max(1)
-}
-
-/// Returns the UUID of a lease, or no text for 0.
-pub(crate) fn format(lease: u64) -> String {
-    if lease == 0 {
-        return String::new();
-    }
-    let digits = format!("{lease:016x}{:016x}", xxh3_64(&lease.to_be_bytes()));
-    [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
 }
 
 /// Returns the lease of a UUID, or [`FOREIGN`].

@@ -8,9 +8,10 @@ use drey_core::system::Permission;
 use drey_core::{Error, Version};
 use drey_etcd_api::{EmptyRequest, SnapshotPartResponse};
 use drey_etcd_files::SnapshotWriter;
+use drey_service::internal::described::name_filled_buckets;
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
-use drey_service::{Call, Outgoing, buckets, history, large_json};
+use drey_service::{Call, Outgoing, buckets, large_json};
 use futures_lite::StreamExt;
 use futures_lite::stream::BoxedLocal;
 
@@ -23,8 +24,6 @@ const BLOB_BYTES_MAX: usize = 1 << 20;
 const LEASES_PER_STEP: usize = 4_096;
 /// About the size of a stored lease.
 const LEASE_BYTES: usize = 48;
-/// How many other keyspaces a refusal names.
-const NAMED_MAX: usize = 5;
 
 pub(crate) struct Snapshot {
     context: StreamContext,
@@ -110,7 +109,7 @@ impl Pass {
     }
 }
 
-/// Fails if the caller's keyspace has no keys while another one has. Such a snapshot would pass for a backup.
+/// Fails if the caller's keyspace has no keys while another bucket has. Such a snapshot would pass for a backup.
 async fn refuse_empty(Keyspace { call, name }: Keyspace<'_>) -> Served<()> {
     // The list needs a quorum in every group, which the snapshot of a keyspace with keys does not.
     match buckets::describe(call, name.clone()).await {
@@ -118,16 +117,11 @@ async fn refuse_empty(Keyspace { call, name }: Keyspace<'_>) -> Served<()> {
         Err(error) if !matches!(error.plain(), Error::BucketNotFound(_)) => return Err(error.into()),
         _ => {}
     }
-    let all = history::describe_all(call, buckets::list(call, "").await?).await?;
-    let filled = all.iter().filter(|(bucket, history)| history.is_some() && bucket.keys_estimate > 0);
-    let others: Vec<&str> = filled.map(|(bucket, _)| bucket.name.as_str()).take(NAMED_MAX).collect();
-    if others.is_empty() {
-        return Ok(());
-    }
+    let Some(others) = name_filled_buckets(call).await? else { return Ok(()) };
     let why = format!(
-        "the snapshot would be empty: this user's keyspace `{name}` has no keys, but others have ({}). `drey backup save` \
-         saves all of them; for etcd's format, log in with a token that has only the grant KEYSPACE:admin",
-        others.join(", ")
+        "the snapshot would be empty: this user's keyspace `{name}` has no keys, but other buckets have ({others}). `drey \
+         backup save` saves all of them; for another keyspace in etcd's format, log in with a token that has only the \
+         grant KEYSPACE:admin"
     );
     Err(Failure::new(Code::FailedPrecondition, why))
 }

@@ -9,7 +9,7 @@ use drey_client::proto::{
     SetBackupResponse, SnapshotInfo, SnapshotRequest,
 };
 use drey_core::Error;
-use drey_io::internal::{RestoredIdentities, WithIdentities};
+use drey_io::internal::{RestoreReport, WithIdentities};
 use drey_io::{RestoreOptions, Restored, Snapshot, runtime};
 use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
@@ -115,8 +115,14 @@ fn restore_options(options: Option<proto::RestoreOptions>) -> (RestoreOptions, W
     (RestoreOptions { buckets: buckets.into_iter().collect(), replace }, identities.into())
 }
 
-fn restored((Restored { buckets, keys }, identities): (Restored, RestoredIdentities)) -> RestoreResponse {
-    RestoreResponse { buckets, keys, identities: identities.added, omitted_identities: identities.omitted.len() as u64 }
+fn restored((Restored { buckets, keys }, report): (Restored, RestoreReport)) -> RestoreResponse {
+    RestoreResponse {
+        buckets,
+        keys,
+        identities: report.identities.added,
+        omitted_identities: report.identities.omitted.len() as u64,
+        omissions: report.omissions.iter().map(ToString::to_string).collect(),
+    }
 }
 
 fn info(Snapshot { name, bytes, created_ms }: Snapshot) -> SnapshotInfo {

@@ -7,14 +7,18 @@ use drey_client::proto::{
     ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, OpenSessionRequest, OpenSessionResponse,
     PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
 };
-use drey_core::internal::{Command, Entry, Reply, Write, mark_default_ttls};
+use drey_core::internal::{Entry, Write, mark_default_ttls};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::Moment;
+use drey_core::operation::WriteId;
 use drey_core::printable::printable;
 use drey_core::{Error, Version, ViewId};
+use drey_io::calls::requests::{
+    self, BatchReply, DeleteRangeReply, DeleteReply, ExpireReply, PutReply, Request, TxnReply,
+};
 use drey_service::internal::scan::{PageWithCall, Scan, scan_at, scan_elements};
 use drey_service::internal::search::Search;
-use drey_service::internal::{consul, kv, largest, records, wrong_reply};
+use drey_service::internal::{consul, kv, largest, records};
 use drey_service::internal::{roles, users};
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::live::activity;
@@ -76,6 +80,7 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Kv/OpenSession" => call.unary(open_session).await,
         "/drey.v1.Kv/Scan" => call.stream(scan).await,
         "/drey.v1.Kv/Watch" => call.stream(watch::watch).await,
+        "/drey.v1.Kv/DescribeKey" => call.unary(history::describe_key).await,
         "/drey.v1.Kv/KeyHistory" => call.unary(history::of_key).await,
         "/drey.v1.Kv/FindVersion" => call.unary(history::find_version).await,
         "/drey.v1.Kv/Pipeline" => call.bidirectional(pipeline::pipeline),
@@ -138,6 +143,8 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
 /// A message that requests a write. A new write needs an implementation of this trait, and a line
 /// in the table.
 pub(crate) trait WriteRequest: Message + Default + 'static {
+    /// The write that it requests.
+    type Write: Request<Operation = Write, Reply: Send> + Send + 'static;
     /// The message with the reply.
     type Response: Message + 'static;
 
@@ -146,21 +153,29 @@ pub(crate) trait WriteRequest: Message + Default + 'static {
         1
     }
 
-    /// Converts the message into a command.
-    fn into_command(self) -> Result<Command, Error>;
+    /// Converts the message into a write.
+    fn into_write(self) -> Result<Addressed<Self::Write>, Error>;
 
     /// Converts the reply into a message.
-    fn response(reply: Reply) -> Result<Self::Response, Error>;
+    fn response(reply: <Self::Write as Request>::Reply) -> Self::Response;
+}
+
+/// A write with its bucket and its id.
+pub(crate) struct Addressed<W> {
+    bucket: BucketName,
+    id: Option<WriteId>,
+    write: W,
 }
 
 impl WriteRequest for PutRequest {
+    type Write = requests::Put;
     type Response = PutResponse;
 
-    fn into_command(self) -> Result<Command, Error> {
-        Ok(Command {
+    fn into_write(self) -> Result<Addressed<Self::Write>, Error> {
+        Ok(Addressed {
             bucket: BucketName::new(self.bucket)?,
             id: convert::write_id(self.id),
-            write: Write::Put {
+            write: requests::Put {
                 key: Key::new(self.key)?,
                 value: self.value,
                 ttl_ms: self.ttl_ms,
@@ -170,24 +185,20 @@ impl WriteRequest for PutRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<PutResponse, Error> {
-        match reply {
-            Reply::Put { applied, version, previous } => {
-                Ok(PutResponse { applied, version: version.0, previous: previous.map(convert::entry) })
-            }
-            other => Err(wrong_reply(&other)),
-        }
+    fn response(PutReply { applied, version, previous }: PutReply) -> PutResponse {
+        PutResponse { applied, version: version.0, previous: previous.map(convert::entry) }
     }
 }
 
 impl WriteRequest for DeleteRequest {
+    type Write = requests::Delete;
     type Response = DeleteResponse;
 
-    fn into_command(self) -> Result<Command, Error> {
-        Ok(Command {
+    fn into_write(self) -> Result<Addressed<Self::Write>, Error> {
+        Ok(Addressed {
             bucket: BucketName::new(self.bucket)?,
             id: convert::write_id(self.id),
-            write: Write::Delete {
+            write: requests::Delete {
                 key: Key::new(self.key)?,
                 condition: self.condition.map(convert::condition).transpose()?,
                 return_previous: self.return_previous,
@@ -195,24 +206,20 @@ impl WriteRequest for DeleteRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<DeleteResponse, Error> {
-        match reply {
-            Reply::Delete { applied, existed, version, previous } => {
-                Ok(DeleteResponse { applied, existed, version: version.0, previous: previous.map(convert::entry) })
-            }
-            other => Err(wrong_reply(&other)),
-        }
+    fn response(DeleteReply { applied, existed, version, previous }: DeleteReply) -> DeleteResponse {
+        DeleteResponse { applied, existed, version: version.0, previous: previous.map(convert::entry) }
     }
 }
 
 impl WriteRequest for ExpireRequest {
+    type Write = requests::Expire;
     type Response = ExpireResponse;
 
-    fn into_command(self) -> Result<Command, Error> {
-        Ok(Command {
+    fn into_write(self) -> Result<Addressed<Self::Write>, Error> {
+        Ok(Addressed {
             bucket: BucketName::new(self.bucket)?,
             id: convert::write_id(self.id),
-            write: Write::Expire {
+            write: requests::Expire {
                 key: Key::new(self.key)?,
                 ttl_ms: self.ttl_ms,
                 condition: self.condition.map(convert::condition).transpose()?,
@@ -220,77 +227,67 @@ impl WriteRequest for ExpireRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<ExpireResponse, Error> {
-        match reply {
-            Reply::Expire { applied, existed, version } => Ok(ExpireResponse { applied, existed, version: version.0 }),
-            other => Err(wrong_reply(&other)),
-        }
+    fn response(ExpireReply { applied, existed, version }: ExpireReply) -> ExpireResponse {
+        ExpireResponse { applied, existed, version: version.0 }
     }
 }
 
 impl WriteRequest for DeleteRangeRequest {
+    type Write = requests::DeleteRange;
     type Response = DeleteRangeResponse;
 
-    fn into_command(self) -> Result<Command, Error> {
+    fn into_write(self) -> Result<Addressed<Self::Write>, Error> {
         let range = convert::key_range(self.range)?;
-        Ok(Command {
+        Ok(Addressed {
             bucket: BucketName::new(self.bucket)?,
             id: convert::write_id(self.id),
-            write: Write::DeleteRange { range, return_keys: self.return_keys, in_steps: self.in_steps },
+            write: requests::DeleteRange { range, return_keys: self.return_keys, in_steps: self.in_steps },
         })
     }
 
-    fn response(reply: Reply) -> Result<DeleteRangeResponse, Error> {
-        match reply {
-            Reply::DeleteRange { deleted, keys, more, version } => {
-                Ok(DeleteRangeResponse { deleted, keys, more, version: version.0 })
-            }
-            other => Err(wrong_reply(&other)),
-        }
+    fn response(DeleteRangeReply { deleted, keys, more, version }: DeleteRangeReply) -> DeleteRangeResponse {
+        DeleteRangeResponse { deleted, keys, more, version: version.0 }
     }
 }
 
 impl WriteRequest for BatchRequest {
+    type Write = requests::Batch;
     type Response = BatchResponse;
 
     fn items(&self) -> usize {
         self.ops.len()
     }
 
-    fn into_command(self) -> Result<Command, Error> {
-        Ok(Command {
+    fn into_write(self) -> Result<Addressed<Self::Write>, Error> {
+        Ok(Addressed {
             bucket: BucketName::new(self.bucket)?,
             id: convert::write_id(self.id),
-            write: Write::Batch { ops: convert::batch_ops(self.ops)? },
+            write: requests::Batch { ops: convert::batch_ops(self.ops)? },
         })
     }
 
-    fn response(reply: Reply) -> Result<BatchResponse, Error> {
-        match reply {
-            Reply::Batch { version, results } => {
-                Ok(BatchResponse { version: version.0, results: convert::op_results(results) })
-            }
-            other => Err(wrong_reply(&other)),
-        }
+    fn response(BatchReply { version, results }: BatchReply) -> BatchResponse {
+        BatchResponse { version: version.0, results: convert::op_results(results) }
     }
 }
 
 impl WriteRequest for TxnRequest {
+    type Write = requests::Txn;
     type Response = TxnResponse;
 
     fn items(&self) -> usize {
         self.compare.len() + self.success.len() + self.failure.len()
     }
 
-    fn into_command(self) -> Result<Command, Error> {
+    fn into_write(self) -> Result<Addressed<Self::Write>, Error> {
         let mut success = convert::batch_ops(self.success)?;
         if self.copies_default_ttls {
             mark_default_ttls(&mut success);
         }
-        Ok(Command {
+        Ok(Addressed {
             bucket: BucketName::new(self.bucket)?,
             id: convert::write_id(self.id),
-            write: Write::Txn {
+            write: requests::Txn {
                 compare: self.compare.into_iter().map(convert::compare).collect::<Result<_, _>>()?,
                 success,
                 failure: convert::batch_ops(self.failure)?,
@@ -298,13 +295,8 @@ impl WriteRequest for TxnRequest {
         })
     }
 
-    fn response(reply: Reply) -> Result<TxnResponse, Error> {
-        match reply {
-            Reply::Txn { succeeded, version, results } => {
-                Ok(TxnResponse { succeeded, version: version.0, results: convert::op_results(results) })
-            }
-            other => Err(wrong_reply(&other)),
-        }
+    fn response(TxnReply { succeeded, version, results }: TxnReply) -> TxnResponse {
+        TxnResponse { succeeded, version: version.0, results: convert::op_results(results) }
     }
 }
 
@@ -313,21 +305,22 @@ pub(crate) async fn write<Q: WriteRequest>(call: &Call, request: Q) -> Result<Q:
     if request.items() > ITEMS_ON_EXECUTOR_MAX {
         return Box::pin(write_oversized(call, request)).await;
     }
-    let reply = kv::write(call, request.into_command()?).await?;
-    Q::response(reply)
+    let Addressed { bucket, id, write } = request.into_write()?;
+    Ok(Q::response(kv::send(call, bucket, id, write).await?))
 }
 
 /// `Kv.Txn`.
 pub(crate) async fn txn(call: &Call, request: TxnRequest) -> Result<TxnResponse, Error> {
     let Some(version) = request.flags_of_version.map(drey_core::Version) else { return write(call, request).await };
     consul::check_count(request.items())?;
-    TxnRequest::response(Box::pin(consul::write_with_former_flags(call, request.into_command()?, version)).await?)
+    let Addressed { bucket, id, write } = request.into_write()?;
+    Ok(TxnRequest::response(Box::pin(consul::write_with_former_flags(call, bucket, id, write, version)).await?))
 }
 
 async fn write_oversized<Q: WriteRequest>(call: &Call, request: Q) -> Result<Q::Response, Error> {
-    let command = on_own_thread(|| request.into_command()).await?;
-    let reply = kv::write(call, command).await?;
-    on_own_thread(|| Q::response(reply)).await
+    let Addressed { bucket, id, write } = on_own_thread(|| request.into_write()).await?;
+    let reply = kv::send(call, bucket, id, write).await?;
+    Ok(on_own_thread(|| Q::response(reply)).await)
 }
 
 /// `Kv.Get`.
@@ -357,12 +350,10 @@ async fn get_many(call: &Call, request: GetManyRequest) -> Result<GetManyRespons
 
 /// `Kv.OpenSession`. The session belongs to the bucket's group, whether the bucket exists or not.
 async fn open_session(call: &Call, request: OpenSessionRequest) -> Result<OpenSessionResponse, Error> {
-    let command = Command { bucket: BucketName::new(request.bucket)?, id: None, write: Write::OpenSession };
-    let group = command.group(call.groups()).0;
-    match kv::write(call, command).await? {
-        Reply::SessionOpened { session } => Ok(OpenSessionResponse { session, group }),
-        other => Err(wrong_reply(&other)),
-    }
+    let bucket = BucketName::new(request.bucket)?;
+    let group = drey_core::placement::group_of(&bucket, call.groups()).0;
+    let session = kv::send(call, bucket, None, requests::OpenSession {}).await?.session;
+    Ok(OpenSessionResponse { session, group })
 }
 
 /// `Kv.Scan`. If the first page fails, the response has only headers.

@@ -1,13 +1,14 @@
 //! The calls on histories.
 
 use drey_client::proto::{
-    self, CompactRequest, FindVersionRequest, FindVersionResponse, History, KeyHistoryRequest, KeyHistoryResponse,
-    SetHistoryRequest, SetHistoryResponse, moment::At,
+    self, CompactRequest, DescribeKeyRequest, FindVersionRequest, FindVersionResponse, History, KeyFacts,
+    KeyHistoryRequest, KeyHistoryResponse, SetHistoryRequest, SetHistoryResponse, moment::At,
 };
 use drey_core::internal::Change;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{KeyVersion, Moment};
 use drey_core::{Error, Version};
+use drey_service::internal::facts;
 use drey_service::json::history::message;
 use drey_service::{Call, history};
 
@@ -24,6 +25,12 @@ pub(crate) async fn of_key(call: &Call, request: KeyHistoryRequest) -> Result<Ke
         proto::KeyVersion { kind, entry, time_ms }
     };
     Ok(KeyHistoryResponse { versions: page.versions.into_iter().map(version).collect(), more: page.more })
+}
+
+/// `Kv.DescribeKey`.
+pub(crate) async fn describe_key(call: &Call, request: DescribeKeyRequest) -> Result<KeyFacts, Error> {
+    let DescribeKeyRequest { bucket, key, read } = request;
+    facts::of_key(call, convert::read_mode(read)?, BucketName::new(bucket)?, Key::new(key)?).await
 }
 
 /// `Kv.FindVersion`.

@@ -13,6 +13,7 @@ use drey_core::operation::keyspace::{ImportStep, ImportedChange, Lease};
 use drey_core::operation::{Entry, KeyValue, ReadMode};
 use drey_core::protobuf_fields::{contents, fields};
 use drey_core::{Error, Version};
+use drey_io::calls::requests::{BatchReply, FromReply};
 use drey_io::runtime;
 use drey_service::internal::{imports, kv};
 use drey_service::keyspace::Keyspace;
@@ -87,7 +88,7 @@ pub(crate) struct UndecodedLoad {
 pub(crate) async fn load(call: &Call, request: UndecodedLoad) -> Result<BatchResponse, Error> {
     let write = with_parts(request.parts, |parts| Write::Load { parts, is_restore: false }.checked()).await?;
     let command = Command { bucket: BucketName::new(request.bucket)?, id: convert::write_id(request.id), write };
-    BatchRequest::response(kv::write(call, command).await?)
+    Ok(BatchRequest::response(BatchReply::from_reply(kv::write(call, command).await?)?))
 }
 
 /// Decodes the parts of collections, and passes them to `finish`. They can have millions of fields, so they

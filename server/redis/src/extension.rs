@@ -8,7 +8,7 @@ use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
-use drey_io::internal::{extend_with, state_of};
+use drey_io::internal::extend_with;
 use drey_io::{Extension, NodeHandle};
 use drey_service::{Backend, Call};
 use prost::Message;
@@ -23,7 +23,7 @@ use crate::{failover, waiters};
 
 /// Lets a node run the commands that its peers forward, and deliver their messages.
 pub fn extend(node: &NodeHandle) {
-    extend_with(node, state_of::<NodeState>(node));
+    extend_with(node, NodeState::of_node(node));
 }
 
 impl Extension for NodeState {
@@ -76,7 +76,9 @@ impl Question {
             Topic::KillClients => answer.counts.extend(
                 self.clients.as_ref().map(|filter| shared.clients.kill(&shared.recipients, self.owner, filter)),
             ),
-            Topic::SlowCalls | Topic::ForgetSlowCalls | Topic::LatestCalls => answer = calls::answer(topic, self),
+            Topic::SlowCalls | Topic::ForgetSlowCalls | Topic::LatestCalls => {
+                answer = calls::answer(topic, self, shared)
+            }
             Topic::Cursor => {
                 answer.names.extend(self.owner.and_then(|owner| cursors::last_key(owner, &bucket, self.cursor)))
             }

@@ -45,6 +45,7 @@ pub use refusal::code_of;
 /// For drey's own crates. It can change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::access::allows_writes;
     pub use crate::connection::{Transport, serve_transport};
     pub use crate::failover::{ExtraPort, FailoverSettings, attend, hand_over};
 }

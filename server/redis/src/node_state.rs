@@ -1,9 +1,12 @@
 //! What the Redis connections of one node share.
 
-use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, LazyLock};
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
+use drey_core::operation::Owner;
+use drey_io::NodeHandle;
 use drey_io::internal::state_of;
+use drey_service::internal::records::Records;
 use drey_service::{AnyBackend, Backend};
 
 use crate::access::log::Log;
@@ -20,12 +23,24 @@ pub(crate) struct NodeState {
     pub denials: Log,
     pub failover: Failover,
     pub is_dumping: AtomicBool,
+    /// The owner of each client that runs `MONITOR`.
+    pub monitors: Mutex<Vec<Owner>>,
+    /// The number of connections that may stay open without a login.
+    pub guests: AtomicUsize,
+    /// The calls that the node has served, in all protocols.
+    pub records: OnceLock<Arc<Records>>,
 }
 
 impl NodeState {
     pub(crate) fn of(backend: &AnyBackend) -> Arc<NodeState> {
         // Nothing tells apart the backends that a program has written itself.
         static WITHOUT_NODE: LazyLock<Arc<NodeState>> = LazyLock::new(Arc::default);
-        backend.node().map_or_else(|_| Arc::clone(&WITHOUT_NODE), state_of)
+        backend.node().map_or_else(|_| Arc::clone(&WITHOUT_NODE), NodeState::of_node)
+    }
+
+    pub(crate) fn of_node(node: &NodeHandle) -> Arc<NodeState> {
+        let shared: Arc<NodeState> = state_of(node);
+        shared.records.get_or_init(|| Records::of(node));
+        shared
     }
 }

@@ -3,7 +3,7 @@
 
 use drey_core::Error;
 use drey_core::printable::printable;
-use drey_io::internal::{RestoredIdentities, WithIdentities};
+use drey_io::internal::{RestoreReport, RestoredIdentities, WithIdentities};
 use drey_io::{Backup, RestoreOptions, Restored, Snapshot, Upload};
 
 use crate::Backend;
@@ -13,7 +13,7 @@ use crate::members::Administration;
 /// How much of a list of names is logged.
 const NAMES_CHARS_MAX: usize = 2_000;
 
-type Restoration = Result<(Restored, RestoredIdentities), Error>;
+type Restoration = Result<(Restored, RestoreReport), Error>;
 
 impl<B: Backend> Administration<'_, B> {
     /// Starts a backup of these buckets, or of all buckets if the list is empty.
@@ -74,7 +74,8 @@ impl<B: Backend> Administration<'_, B> {
 
     /// Writes a restore to the audit log, and waits until the members in reach accept the identities that it has added.
     async fn conclude(&self, action: &str, restoration: Restoration) -> Restoration {
-        let Ok((_, RestoredIdentities { added, omitted, members })) = &restoration else {
+        let Ok((_, RestoreReport { identities: RestoredIdentities { added, omitted, members }, .. })) = &restoration
+        else {
             return self.audit(action, restoration);
         };
         let (mut action, members) = (action.to_owned(), members.clone());

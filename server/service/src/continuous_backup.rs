@@ -3,25 +3,35 @@
 use drey_backup::{ObjectError, Place, Probe, PublicKeys};
 use drey_client::proto::{CheckBackupPlaceRequest, RecordVerificationRequest, SetBackupRequest, SetBackupResponse};
 use drey_core::Error;
-use drey_core::internal::{Command, Operation, Reply, Write};
+use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
 use drey_core::printable::printable;
 use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::wire::format::FORMAT_WITH_BOUNDS;
+use drey_io::NodeHandle;
 use drey_io::calls::buckets::join_all;
+use drey_io::calls::requests::{FromReply, MembersReply};
+use drey_io::internal::state_of;
 use drey_io::runtime;
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+use crate::Backend;
 use crate::access::changes::LAG_MAX;
 use crate::large_json::on_own_thread;
 use crate::members::Administration;
-use crate::{Backend, wrong_reply};
 
 const KEEP_DEFAULT_MS: u64 = 7 * 24 * 3_600_000;
 const FAILURE_CHARS_MAX: usize = 300;
 
-/// Each try has a thread, which waits for as long as the store hangs.
-static TRIES: Semaphore = Semaphore::const_new(8);
+/// The places for a node's checks of backup destinations. Each has a thread, which waits for as long as the store hangs.
+struct Tries(Arc<Semaphore>);
+
+impl Default for Tries {
+    fn default() -> Tries {
+        Tries(Arc::new(Semaphore::new(8)))
+    }
+}
 
 #[doc(hidden)]
 impl<B: Backend> Administration<'_, B> {
@@ -73,7 +83,7 @@ impl<B: Backend> Administration<'_, B> {
         if self.current_members().await?.backup().is_none() {
             return Err(Error::Refused("the cluster has no continuous backup".to_owned()));
         }
-        try_store(move || Ok(drey_backup::flush(&node))).await
+        try_store(node, |node| Ok(drey_backup::flush(node))).await
     }
 
     pub async fn record_verification(&self, request: RecordVerificationRequest) -> Result<(), Error> {
@@ -92,7 +102,7 @@ impl<B: Backend> Administration<'_, B> {
 
     pub async fn check_backup_place(&self, request: CheckBackupPlaceRequest) -> Result<(), Error> {
         let (node, place) = (self.call().backend().node()?.clone(), parse_place(&request.place)?);
-        try_store(move || Probe::check(&node, &place, request.probe)).await
+        try_store(node, move |node| Probe::check(node, &place, request.probe)).await
     }
 
     /// Returns the names of the members that could not try it.
@@ -110,7 +120,7 @@ impl<B: Backend> Administration<'_, B> {
             return Err(Error::Refused(format!("all members must see the directory, but cannot be asked: {names}")));
         }
         let text = place.to_string();
-        let probe = try_store(move || Probe::write(&node, &place)).await?;
+        let probe = try_store(node, move |node| Probe::write(node, &place)).await?;
         let check = async |name: &str| {
             let request = CheckBackupPlaceRequest { place: text.clone(), probe: probe.number };
             match self.call().other_member(name)? {
@@ -128,13 +138,9 @@ impl<B: Backend> Administration<'_, B> {
     async fn store(&self, write: Write) -> Result<(), Error> {
         let command = Command { bucket: BucketName::DEFAULT, id: None, write };
         let action = command.to_string();
-        match self.audit(&action, self.call().ask(Operation::Write(command)).await)? {
-            Reply::Members { members, .. } => {
-                self.wait_until_known(members.changes(), LAG_MAX).await;
-                Ok(())
-            }
-            other => Err(wrong_reply(&other)),
-        }
+        let reply = self.audit(&action, self.call().ask(Operation::Write(command)).await)?;
+        self.wait_until_known(MembersReply::from_reply(reply)?.members.changes(), LAG_MAX).await;
+        Ok(())
     }
 }
 
@@ -148,10 +154,11 @@ fn parse_place(text: &str) -> Result<Place, Error> {
 }
 
 async fn try_store<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, ObjectError> + Send + 'static,
+    node: NodeHandle,
+    work: impl FnOnce(&NodeHandle) -> Result<T, ObjectError> + Send + 'static,
 ) -> Result<T, Error> {
     let busy = |_| Error::Refused("earlier checks of a backup destination have not finished".to_owned());
-    let permit = TRIES.try_acquire().map_err(busy)?;
-    let tried = on_own_thread(move || (work(), permit)).await;
+    let permit = Arc::clone(&state_of::<Tries>(&node).0).try_acquire_owned().map_err(busy)?;
+    let tried = on_own_thread(move || (work(&node), permit)).await;
     tried.0.map_err(|error| Error::Refused(error.to_string()))
 }

@@ -12,12 +12,9 @@ use drey_core::internal::Entry;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
-use prost::Message as _;
 use sha1::{Digest, Sha1};
 
-use crate::Backend;
 use crate::Call;
-use crate::audit::AuditedWrite;
 use crate::keys::kv;
 use crate::programs::{Line, Program, Report};
 
@@ -70,13 +67,7 @@ pub async fn edit_element(call: &Call, bucket: &BucketName, edit: &ElementEdit) 
         reply_bytes_max: call.reserve_task_reply(REPLY_BYTES).await?,
         ..Program::default()
     };
-    let audited = AuditedWrite::of_task(call, bucket, [edit.key.as_bytes()].into_iter());
-    let program = Program { lists_writes: audited.is_some(), ..program }.encode_to_vec().into();
-    let send = |task, timeout_ms| call.backend().execute(task, timeout_ms);
-    let report = call.execute_with(bucket, Some(edit.key.clone()), program, None, send).await;
-    let report = report.and_then(|report| Report::decode(report).map_err(|_| unreadable()));
-    audited.into_iter().for_each(|write| write.end_task(report.as_ref().map(|report| &report.written_keys[..])));
-    let Report { replies, limit, .. } = report?;
+    let Report { replies, limit, .. } = call.run_program(bucket, &[edit.key.as_bytes().clone()], program).await?;
     if let Some(limit) = limit {
         return Err(Error::Refused(message_of(limit.as_bytes())));
     }

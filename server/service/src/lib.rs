@@ -81,6 +81,7 @@ pub use time_slice::TimeSlice;
 pub mod internal {
     pub use drey_io::calls::{protection, quotas, wrong_reply};
 
+    pub use crate::access::users::set_judge_of_commands;
     pub use crate::access::{AccessSettings, acl, roles, users};
     pub use crate::audit::AuditedWrite;
     pub use crate::budgets::client::connect_deferred;
@@ -96,7 +97,8 @@ pub mod internal {
     pub use crate::element_edit::{ElementEdit, edit_element};
     pub use crate::findings::{Examiner, FINDING_KINDS, findings_of_cluster};
     pub use crate::http_api::{Answer, HttpApi};
-    pub use crate::keys::{counts, kv, largest, scan, search, watch};
+    pub use crate::json::facts::JsonFacts;
+    pub use crate::keys::{counts, described, facts, kv, largest, scan, search, watch};
     pub use crate::keyspace::parts::{RangePart, RangeParts, RangeTotals};
     pub use crate::live::records;
     pub use crate::metrics::rpc_counts::RpcCount;
@@ -109,7 +111,7 @@ pub mod internal {
 
     /// The importing state of buckets.
     pub mod imports {
-        pub use crate::imports::{Imports, among, replay};
+        pub use crate::imports::replay;
     }
 
     /// The messages of tasks.

@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use drey_core::internal::{Operation, ReadOp, Reply};
+use drey_core::internal::Operation;
 use drey_core::limits::MEMBERS_MAX;
 use drey_core::operation::ReadMode;
 use drey_core::placement::SYSTEM_GROUP;
@@ -14,9 +14,10 @@ use drey_core::system::Identities;
 use drey_core::system::{Identity, Members, check_address, check_name};
 use drey_core::{Error, GroupId, NodeId};
 use drey_io::calls::members;
+use drey_io::calls::requests::{self, Request};
 use drey_io::{AccessRules, Invitation};
 
-use crate::{Backend, Call, Change, audit, wrong_reply};
+use crate::{Backend, Call, Change, audit};
 
 pub use drey_io::calls::members::{Joined, MemberRef, NewMember};
 
@@ -29,6 +30,12 @@ pub struct Administration<'a, B> {
 }
 
 impl<B: Backend> Call<B> {
+    /// Returns the members and identities, with all changes that were acknowledged before.
+    pub(crate) async fn read_members(&self) -> Result<Arc<Members>, Error> {
+        let ask = |read| self.ask(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, read));
+        Ok(requests::Members {}.send(ask).await?.members)
+    }
+
     /// Returns the calls that change the cluster, if the caller is an administrator. The system
     /// group decides this, because this node may not know yet that an administrator was revoked.
     pub async fn administration(&self) -> Result<Administration<'_, B>, Error> {
@@ -36,11 +43,7 @@ impl<B: Backend> Call<B> {
         let caller = self.caller();
         let mut rules = self.backend().access();
         if !caller.belongs_to_cluster(&rules) {
-            let read = Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members);
-            rules = match self.ask(read).await? {
-                Reply::Members { members, .. } => Rc::new(self.backend().access_with(members)),
-                other => return Err(wrong_reply(&other)),
-            };
+            rules = Rc::new(self.backend().access_with(self.read_members().await?));
             self.require_administrator(&rules)?;
         }
         Ok(Administration { call: self, name: caller.name(&rules), rules })

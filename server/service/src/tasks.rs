@@ -3,16 +3,18 @@
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Task, Waiter};
-use drey_core::internal::{Command, Operation, Write, small_limits};
+use drey_core::internal::small_limits;
 use drey_core::limits::{REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::BatchOp;
 use drey_core::system::Permission;
 use drey_io::metrics::Started;
+use prost::Message;
 
+use crate::audit::AuditedWrite;
 use crate::budgets::Resource;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::live::Subject;
+use crate::programs::{Program, Report};
 use crate::{Backend, Call, TIMEOUT_DEFAULT_MS, audit};
 
 /// A task up to this size needs no reservation, because each connection has one at a time.
@@ -45,13 +47,8 @@ impl<B: Backend> Call<B> {
         send: impl FnOnce(Task, u64) -> F,
     ) -> Result<Bytes, Error> {
         self.require_or(Permission::Read, bucket, "txn", |rights| rights.has_keys())?;
-        let (started, mut subject) = {
-            let success = first_key.map(|key| BatchOp::Get { key }).into_iter().collect();
-            let write = Write::Txn { compare: Vec::new(), success, failure: Vec::new() };
-            let shown = Operation::Write(Command { bucket: bucket.clone(), id: None, write });
-            (Started::of(self.protocol, &shown), Subject::of(&shown))
-        };
-        subject.waits = waiter.is_some();
+        let started = Started::of_task(self.protocol);
+        let subject = Subject::of_task(bucket, first_key, waiter.is_some());
         if self.client().is_behind() {
             Box::pin(self.catch_up()).await?;
         }
@@ -74,6 +71,28 @@ impl<B: Backend> Call<B> {
         let took = self.backend().metrics().requests.ended(started, reply.as_ref().err());
         self.end_operation(subject, took, reply.as_ref().err());
         reply
+    }
+
+    /// Runs a program of Redis's commands, and writes the keys that it has changed to the audit log. `declared` are
+    /// logged instead if its outcome is unknown.
+    pub(crate) async fn run_program(
+        &self,
+        bucket: &BucketName,
+        declared: &[Bytes],
+        program: Program,
+    ) -> Result<Report, Error> {
+        let audited = AuditedWrite::of_task(self, bucket, declared.iter());
+        let program = Program { lists_writes: audited.is_some(), ..program }.encode_to_vec().into();
+        let first_key = declared.first().and_then(|key| Key::new(key.clone()).ok());
+        let send = |task, timeout_ms| self.backend().execute(task, timeout_ms);
+        let report = self.execute_with(bucket, first_key, program, None, send).await.and_then(|report| {
+            Report::decode(report)
+                .map_err(|_| Error::DataLoss("the reply of the bucket's leader cannot be read".into()))
+        });
+        if let Some(audited) = audited {
+            audited.end_task(report.as_ref().map(|report| &report.written_keys[..]));
+        }
+        report
     }
 
     /// Reserves memory for the reply to a task, and returns how much that may have. A task whose

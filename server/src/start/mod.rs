@@ -70,6 +70,7 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
     drey_service::internal::set_script_time_limit(&budgets, args.max_script_time);
     args.etcd_limits.apply_to(&budgets);
     drey_service::internal::consul::set_datacenter(&budgets, &args.consul_datacenter);
+    drey_service::internal::set_judge_of_commands(&budgets, drey_redis::internal::allows_writes);
     args.access.apply_to(&budgets);
     if args.requires_tls13 {
         drey_tls::internal::require_tls13();

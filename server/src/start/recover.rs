@@ -54,7 +54,11 @@ fn refuse_if_majority_runs(survivor: &Survivor, running: &[RunningMember], args:
     }
     if survivor.is_majority_with(running) {
         let names: Vec<&str> = running.iter().map(|running| running.member.name.as_str()).collect();
-        let why = format!("the majority is not lost: {} answer, and {name} can work with them", names.join(", "));
+        let why = if names.is_empty() {
+            format!("the majority is not lost: {name} is the only voter")
+        } else {
+            format!("the majority is not lost: {} answer, and {name} can work with them", names.join(", "))
+        };
         let next = format!("drey start --data-dir {}, without --recover", args.data_dir.display());
         return Err((why, (Exit::Refused, next)));
     }

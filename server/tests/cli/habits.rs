@@ -79,11 +79,12 @@ fn a_command_that_finds_nothing_names_the_bucket_with_the_keys() {
         ("scan --match *color --count", "0\n", "drey scan consul --match '*color'\n"),
         ("ls default ses --output text", "no keys\n", "drey scan db3 --prefix ses\n"),
         ("delete --prefix /app/ --output text", "deleted 0 keys of bucket `default`\n", "drey delete etcd --prefix"),
-        ("export -", "", "drey export etcd FILE\n"),
-        ("export config", "{\"bucket\":\"default\",\"rows\":0}\n", "drey scan consul --prefix config/"),
+        ("export default -", "", "drey export etcd FILE\n"),
     ] {
         assert_eq!(site.run(line).noted(&[next]).text(), printed, "{line}");
     }
+    site.run("export -").failed(5, &["the export would be empty", "drey export consul FILE\n"]);
+    site.run("export config").failed(5, &["the export would be empty", "drey scan consul --prefix config/"]);
     assert_eq!(site.run("get etcd /app/db").done().text(), "postgres");
     assert!(!site.run("get nowhere").failed(1, &[]).err.contains("clients"));
     for quiet in ["scan --prefix nowhere", "scan consul --prefix /app/", "delete --prefix nowhere", "delete --all"] {

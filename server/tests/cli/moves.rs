@@ -121,7 +121,10 @@ fn an_empty_snapshot_for_etcd_is_refused_while_another_keyspace_has_keys() {
         .request("POST /v3/kv/put", "drey-bucket: patroni\r\n", r#"{"key":"YQ=="}"#)
         .json(200);
     let refusal = snapshot();
-    assert!(refusal.contains("has no keys, but others have (patroni)") && !refusal.contains("blob"), "{refusal}");
+    assert!(
+        refusal.contains("has no keys, but other buckets have (patroni)") && !refusal.contains("blob"),
+        "{refusal}"
+    );
 }
 
 #[test]

@@ -37,7 +37,7 @@ fn now_ms() -> u64 {
 }
 
 /// Waits until the backup has all writes so far. Returns a time at which it had them.
-pub(super) fn until_shipped(home: &Home, cluster: &Cluster) -> String {
+pub(crate) fn until_shipped(home: &Home, cluster: &Cluster) -> String {
     let began_ms = now_ms();
     let latest_ms = || run(home, cluster, "backup status").json()["latest_ms"].as_u64();
     drey_service::text::moment::format_time(until("the backup", || latest_ms().filter(|it| *it > began_ms)))

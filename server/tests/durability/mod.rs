@@ -1,7 +1,7 @@
 //! Tests that real nodes lose no write: after kills, with old disks, and across versions.
 
 mod backup_claims;
-mod continuous_backups;
+pub(crate) mod continuous_backups;
 mod copies;
 mod earlier_versions;
 mod killed_nodes;

@@ -46,7 +46,8 @@ fn calls(client: &mut Client) -> Vec<(String, String)> {
                 ("before", "?key=apple"),
                 ("show_secrets", "?key=apple"),
             ];
-            let query = wanted.into_iter().find(|(name, _)| has(name)).map_or("", |(_, query)| query);
+            let other = if path.ends_with("/facts") { "?key=apple" } else { "" };
+            let query = wanted.into_iter().find(|(name, _)| has(name)).map_or(other, |(_, query)| query);
             calls.push((method.to_uppercase(), format!("{path}{query}")));
         }
     }

@@ -72,8 +72,14 @@ impl Cluster {
 
     /// Starts a single node with these options.
     pub(crate) fn start_single_with(options: &[&str]) -> Cluster {
+        Cluster::start_single_through(PROGRAM, options)
+    }
+
+    /// Starts a single node with another version of drey.
+    pub(crate) fn start_single_through(program: &str, options: &[&str]) -> Cluster {
         let directory = tempfile::tempdir().unwrap();
         let mut cluster = Cluster::empty(directory);
+        cluster.program = vec![program.to_owned()];
         cluster.add("n1", options.iter().map(|&option| option.to_owned()).collect());
         cluster.wait_until_listening(0);
         cluster

@@ -130,9 +130,9 @@ where
 }
 
 /// Runs the client side of a test, with a timeout.
-pub(crate) fn run<F: Future<Output = ()>>(test: F) {
+pub(crate) fn run<F: Future>(test: F) -> F::Output {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    runtime.block_on(async { tokio::time::timeout(TIMEOUT * 2, test).await.expect("the test takes too long") });
+    runtime.block_on(async { tokio::time::timeout(TIMEOUT * 2, test).await.expect("the test takes too long") })
 }
 
 /// Waits until a number has this value.

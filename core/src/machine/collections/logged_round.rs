@@ -73,6 +73,11 @@ impl LoggedRound {
         self.tasks.push(LoggedTask { id, program });
     }
 
+    /// Returns the operations of all its tasks.
+    pub(crate) fn operations(&self) -> impl Iterator<Item = Operation<'_>> {
+        self.tasks.iter().flat_map(|task| Operation::all_of(&task.program))
+    }
+
     /// Returns the id and the program of each task.
     #[cfg(feature = "model")]
     pub(crate) fn tasks(&self) -> impl Iterator<Item = (Option<WriteId>, &Bytes)> {

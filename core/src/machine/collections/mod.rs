@@ -91,7 +91,7 @@ impl Machine {
     pub(super) fn load_heaps(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
         self.heaps.clear();
         self.forget_prepared();
-        for data_version in self.buckets.values().map(|bucket| bucket.data_version()) {
+        for data_version in self.buckets.records.values().map(|bucket| bucket.data_version()) {
             let key = self.generation().heap(data_version).key(&[]);
             if let Some(record) = reader.get(&key)? {
                 self.heaps.insert(data_version, Heap::from_bytes(record).map_err(|error| damaged(&key, error))?);

@@ -64,7 +64,7 @@ impl Machine {
 
     fn prepare_round(&self, reader: &dyn Read, command: Command) -> Option<Prepared> {
         let Write::Edits(edits) = command.write else { return None };
-        let data_version = self.buckets.get(&command.bucket)?.data_version();
+        let data_version = self.buckets.records.get(&command.bucket)?.data_version();
         let (mut by_key, pages) =
             (only_edited(&edits.steps)?, StoredPages { reader, heap: self.generation().heap(data_version) });
         let edit = |Expected { key, version }: &Expected| {

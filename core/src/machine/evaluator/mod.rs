@@ -144,7 +144,7 @@ impl Applier<'_> {
             }
             // An import also sets plain keys with edits.
             Conditional::Edits(edits)
-                if self.machine.imports.contains_key(target.name)
+                if self.machine.buckets.imports.contains_key(target.name)
                     && edits.steps.iter().all(|step| matches!(step, Step::Op(_))) =>
             {
                 Ok(true)

@@ -80,7 +80,7 @@ impl ChangesRead {
         let from_store = || Reply::ChangesOnDisk(Box::new(ChangesRead { from: Some(next), ..self.clone() }));
         match end {
             End::Forgotten(first) => Reply::ChangesForgotten { first },
-            End::Needs(bytes) => Reply::TooLarge { bytes, read: Box::new(ReadOp::Changes(self.clone().into())) },
+            End::Needs(bytes) => Reply::TooLarge { bytes, read: Box::new(ReadOp::changes(self.clone().into())) },
             End::Stored => from_store(),
             // A read of a history returns no changes only if there are none.
             End::More if items.is_empty() && history.is_some_and(|history| next >= history.first_change) => {
@@ -98,12 +98,12 @@ impl Machine {
         of_feed: FeedRead,
         has_waited: bool,
     ) -> Result<Polled, Error> {
-        let history = self.histories.get(&read.bucket);
+        let history = self.buckets.histories.get(&read.bucket);
         let next = self.version_of(&read.bucket).next();
         let origin = history.filter(|_| has_waited).map(|history| history.origin);
         let page = self.read_feed(FeedRead { from: read.from.unwrap_or(next), origin, ..of_feed })?;
         // A replica that is behind may not know the bucket yet.
-        if page.awaits() == Some(next) && !self.buckets.contains_key(&read.bucket) {
+        if page.awaits() == Some(next) && !self.buckets.records.contains_key(&read.bucket) {
             return Err(Error::BucketNotFound(read.bucket.to_string()));
         }
         let awaits = read.from.and(page.awaits());

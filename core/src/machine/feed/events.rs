@@ -72,15 +72,18 @@ fn events_of(Page { items, next, end }: Page<Event>, origin: Option<u64>) -> Eve
 
 impl Machine {
     pub(crate) fn keyspace_header(&self, name: &BucketName) -> Header {
-        Header { version: self.histories.get(name).map_or(FIRST_VERSION, History::version), term: self.meta.term }
+        Header {
+            version: self.buckets.histories.get(name).map_or(FIRST_VERSION, History::version),
+            term: self.meta.term,
+        }
     }
 
     pub(super) fn poll_events(&self, name: &BucketName, read: &EventsRead) -> Result<Polled, Error> {
         read.range.check()?;
-        let origin = self.histories.get(name).map(|history| history.origin);
+        let origin = self.buckets.histories.get(name).map(|history| history.origin);
         let page = match origin {
             Some(_) => self.read_feed(read.of_feed(name))?,
-            None if self.buckets.contains_key(name) => return Err(Error::no_history(name)),
+            None if self.buckets.records.contains_key(name) => return Err(Error::no_history(name)),
             // A keyspace is empty until its first write.
             None => {
                 let first = FIRST_VERSION.next();

@@ -30,8 +30,7 @@ use page::{End, Gatherer, Item, Limits, Page};
 /// A watcher's read, in the form of its protocol.
 #[derive(Clone, Debug)]
 pub(crate) enum Watch {
-    Changes(ChangesRead),
-    ChangesUpTo(ChangesRead),
+    Changes { read: ChangesRead, is_bounded: bool },
     Events(BucketName, EventsRead),
 }
 
@@ -59,32 +58,30 @@ struct FeedRead<'a> {
 impl Watch {
     pub(crate) fn bucket(&self) -> &BucketName {
         match self {
-            Watch::Changes(ChangesRead { bucket, .. })
-            | Watch::ChangesUpTo(ChangesRead { bucket, .. })
-            | Watch::Events(bucket, _) => bucket,
+            Watch::Changes { read: ChangesRead { bucket, .. }, .. } | Watch::Events(bucket, _) => bucket,
         }
     }
 
     pub(crate) fn range(&self) -> &KeyRange {
         match self {
-            Watch::Changes(ChangesRead { range, .. })
-            | Watch::ChangesUpTo(ChangesRead { range, .. })
-            | Watch::Events(_, EventsRead { range, .. }) => range,
+            Watch::Changes { read: ChangesRead { range, .. }, .. } | Watch::Events(_, EventsRead { range, .. }) => {
+                range
+            }
         }
     }
 
     pub(crate) fn waits(&self) -> bool {
         match self {
-            Watch::Changes(ChangesRead { waits, .. })
-            | Watch::ChangesUpTo(ChangesRead { waits, .. })
-            | Watch::Events(_, EventsRead { waits, .. }) => *waits,
+            Watch::Changes { read: ChangesRead { waits, .. }, .. } | Watch::Events(_, EventsRead { waits, .. }) => {
+                *waits
+            }
         }
     }
 
     /// Returns the number under which a watcher can end its wait.
     pub(crate) fn watcher(&self) -> Option<u64> {
         match self {
-            Watch::Changes(_) | Watch::ChangesUpTo(_) => None,
+            Watch::Changes { .. } => None,
             Watch::Events(_, read) => Some(read.watcher),
         }
     }
@@ -92,7 +89,7 @@ impl Watch {
     /// Lets the read begin no earlier than at `first`. Returns its first version.
     pub(crate) fn skip_to(&mut self, first: Version) -> Version {
         let from = match self {
-            Watch::Changes(read) | Watch::ChangesUpTo(read) => read.from.get_or_insert(first),
+            Watch::Changes { read, .. } => read.from.get_or_insert(first),
             Watch::Events(_, read) => &mut read.from,
         };
         *from = first.max(*from);
@@ -104,31 +101,31 @@ impl Machine {
     /// Keeps what a watcher needs of the next changes.
     pub(crate) fn keep_changes_for(&mut self, watch: &Watch) {
         self.watch_history(watch.bucket());
-        if matches!(watch, Watch::Changes(read) | Watch::ChangesUpTo(read) if read.with_previous)
-            && !self.counts_own_versions(watch)
-        {
+        if matches!(watch, Watch::Changes { read, .. } if read.with_previous) && !self.counts_own_versions(watch) {
             self.recent_changes.want_previous();
         }
     }
 
     /// Returns whether a watcher's versions are those of its bucket, and not those of the group.
     pub(crate) fn counts_own_versions(&self, watch: &Watch) -> bool {
-        matches!(watch, Watch::Events(..)) || self.histories.contains_key(watch.bucket())
+        matches!(watch, Watch::Events(..)) || self.buckets.histories.contains_key(watch.bucket())
     }
 
     /// Reads a watcher's changes from memory. A read that `has_waited` here has missed none before
     /// its first version.
     pub(crate) fn poll(&self, watch: &Watch, has_waited: bool, clock_ms: u64) -> Result<Polled, Error> {
         match watch {
-            Watch::Changes(read) => self.poll_changes(read, read.of_feed(clock_ms), has_waited),
-            Watch::ChangesUpTo(read) => self.poll_changes(read, read.of_feed_up_to(clock_ms), has_waited),
+            Watch::Changes { read, is_bounded } => {
+                let of_feed = if *is_bounded { read.of_feed_up_to(clock_ms) } else { read.of_feed(clock_ms) };
+                self.poll_changes(read, of_feed, has_waited)
+            }
             Watch::Events(bucket, read) => self.poll_events(bucket, read),
         }
     }
 
     /// Reads a page from memory.
     fn read_feed<T: Item>(&self, mut read: FeedRead) -> Result<Page<T>, Error> {
-        let Some(history) = self.histories.get(read.bucket) else {
+        let Some(history) = self.buckets.histories.get(read.bucket) else {
             return Ok(self.read_group_feed(read, self.version()));
         };
         history.check_complete()?;
@@ -164,7 +161,7 @@ impl Machine {
 
     /// Reads the changes from before a bucket had its history. None: there were none.
     fn read_before_history<T: Item>(&self, history: &History, read: FeedRead) -> Option<Page<T>> {
-        let was_new = self.buckets.get(read.bucket)?.created_version.next() == history.id;
+        let was_new = self.buckets.records.get(read.bucket)?.created_version.next() == history.id;
         if was_new && read.from <= Version(1) {
             return None;
         }

@@ -7,8 +7,9 @@ use std::ops::ControlFlow;
 
 use super::changes::visit_changes;
 use super::records::HistoryKeys;
-use super::{History, Mark};
+use super::{History, Kind, Mark};
 use crate::knobs::Knob;
+use crate::limits::HISTORY_PER_BOUND;
 use crate::machine::applier::Applier;
 use crate::machine::choices::{self, Choice};
 use crate::name::BucketName;
@@ -16,11 +17,25 @@ use crate::store::StoreError;
 
 /// About how many keys of the store are collected before they are removed.
 const KEYS_PER_SCAN: usize = 512;
+/// A full history that yields may give up one further change for so many bytes that an entry has added to it. So a
+/// large value can push out many small ones, up to a limit for each entry.
+const BYTES_PER_YIELDED_CHANGE: usize = 16;
+const YIELDED_CHANGES_MAX: usize = 65_536;
 
 impl Applier<'_> {
-    /// Removes about `limit` changes that are due.
+    /// Removes about `limit` changes that are due, and those that a full history gives up.
     pub(in crate::machine) fn compact_histories(&mut self, mut limit: usize) -> Result<(), StoreError> {
         let clock_ms = self.machine.clock_ms();
+        let yields = |name: &&BucketName| self.machine.buckets.histories.get(*name).is_some_and(History::yields);
+        let yielding: Vec<BucketName> = self.recorder.changed_names().filter(yields).cloned().collect();
+        self.write_histories();
+        // Only a change can fill a history, so a full one needs no place in the schedule.
+        let yielded_max = limit + (self.recorder.bytes as usize / BYTES_PER_YIELDED_CHANGE).min(YIELDED_CHANGES_MAX);
+        for name in yielding {
+            if self.excess_bytes(&name) > 0 {
+                self.compact_history(&name, yielded_max)?;
+            }
+        }
         while limit > 0 {
             let Some(name) = self.schedule().due_compaction(clock_ms) else { break };
             limit = limit.saturating_sub(self.compact_history(&name, limit)?.max(1));
@@ -29,19 +44,34 @@ impl Applier<'_> {
         Ok(())
     }
 
+    /// Returns by how much a history that yields exceeds its limit. The keys that an emptying has removed are not
+    /// counted by all replicas alike, so they are taken to have the maximum size.
+    fn excess_bytes(&self, name: &BucketName) -> u64 {
+        let history = &self.machine.buckets.histories[name];
+        match self.machine.bucket(name).ok().and_then(|bucket| bucket.max_bytes) {
+            Some(max_bytes) if history.yields() && history.replaying.is_none() => {
+                let emptied_bytes = max_bytes.saturating_mul(history.emptyings.len() as u64);
+                history.bytes.saturating_add(emptied_bytes).saturating_sub(max_bytes.saturating_mul(HISTORY_PER_BOUND))
+            }
+            _ => 0,
+        }
+    }
+
     /// Returns the number of removed changes.
     fn compact_history(&mut self, name: &BucketName, limit: usize) -> Result<usize, StoreError> {
         let clock_ms = self.machine.clock_ms();
-        let keys = HistoryKeys::new(self.machine.generation(), self.machine.histories[name].id);
+        let keys = HistoryKeys::new(self.machine.generation(), self.machine.buckets.histories[name].id);
         let (mut count, mut bytes) = (0, 0);
+        let mut excess_bytes = self.excess_bytes(name);
+        let max_bytes = self.machine.bucket(name).ok().and_then(|bucket| bucket.max_bytes).unwrap_or(0);
         let (mut aged, mut oldest) = (None, None);
-        let mut next = Some(self.machine.histories[name].oldest.unwrap_or_default());
+        let mut next = Some(self.machine.buckets.histories[name].oldest.unwrap_or_default());
         while let Some(from) = next.take() {
-            let history = &self.machine.histories[name];
+            let history = &self.machine.buckets.histories[name];
             let is_too_old = |last: Mark| last.clock_ms.saturating_add(history.keep_ms) <= clock_ms;
             let mut garbage = Vec::new();
             visit_changes(self, keys, from.position, &mut |last, changes| {
-                if count >= limit || !(history.is_compacted(last) || is_too_old(last)) {
+                if count >= limit || !(history.is_compacted(last) || is_too_old(last) || excess_bytes > 0) {
                     oldest = Some(last);
                     return ControlFlow::Break(());
                 }
@@ -54,6 +84,8 @@ impl Applier<'_> {
                 garbage.push(keys.changes(last.position).into());
                 for change in changes {
                     bytes += change.bytes();
+                    let freed_bytes = if change.kind == Kind::Clear { max_bytes } else { change.bytes() };
+                    excess_bytes = excess_bytes.saturating_sub(freed_bytes);
                     garbage.extend(change.replaced_bytes.map(|_| keys.replaced(&change)));
                 }
                 ControlFlow::Continue(())

@@ -19,7 +19,7 @@ use crate::operation::keyspace::locks::{Attributes, LockSession};
 use crate::operation::typed::Entry;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
-use crate::wire::format::{FORMAT_WITH_FORKS, FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES};
+use crate::wire::format::{FORMAT_WITH_FORKS, FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES, corrections};
 
 /// A step that rebuilds a history.
 #[derive(Clone, Debug)]
@@ -60,6 +60,8 @@ pub(crate) enum Step {
     AttributesOfNext(Attributes),
     /// A session. It follows its lease.
     Session(LockSession),
+    /// The history [yields](History::yields).
+    Yields,
 }
 
 /// Returns the steps of a part, behind a [`Step::WallsAhead`].
@@ -75,6 +77,7 @@ impl Step {
     /// Returns the first format whose members apply it as this program does.
     pub(crate) fn format(&self) -> u16 {
         match self {
+            Step::Yields => corrections::CONSUL_HISTORY_YIELDS,
             Step::AttributesOfNext(_) | Step::Session(_) => FORMAT_WITH_FORKS,
             Step::Lease { .. } | Step::LeaseOfNext(_) | Step::Key { lease: 1.., .. } => FORMAT_WITH_KEYSPACES,
             Step::Key { value, .. } | Step::Change { value, .. } if value.len() > FORMER_VALUE_BYTES_MAX => {
@@ -114,6 +117,7 @@ codec! {
         6: WallsAhead(ahead_ms),
         7: AttributesOfNext(attributes),
         8: Session(session),
+        9: Yields,
     }
 }
 codec! { struct Beginning { origin, keep_ms, first, first_ms, first_change, named_since, gaps } }
@@ -155,9 +159,12 @@ impl Export {
     ) -> Result<(Vec<Entry>, ScanEnd), Failure> {
         let past = catalog.past(reader, &self.bucket, clock_ms)?;
         self.version = catalog.version;
+        // An import may have written only a part of the last version.
+        let last = past.history.complete_version().unwrap_or(past.history.version());
+        past.history.check_complete_at(last)?;
         let (mut steps, mut next) = match &mut self.next {
-            Phase::Begin if past.history.has_leases() => (vec![past.beginning()], Phase::Leases(0)),
-            Phase::Begin => (vec![past.beginning()], Phase::FirstState(KeyRange::default())),
+            Phase::Begin if past.history.has_leases() => (past.beginning(), Phase::Leases(0)),
+            Phase::Begin => (past.beginning(), Phase::FirstState(KeyRange::default())),
             Phase::Leases(from) => {
                 let (leases, next) = past.leases(*from)?;
                 let steps = leases.iter().map(|lease| Step::Lease { id: lease.id, ttl_ms: lease.ttl_ms });
@@ -169,14 +176,14 @@ impl Export {
                 (steps.collect(), next.map_or(Phase::FirstState(KeyRange::default()), Phase::Sessions))
             }
             Phase::FirstState(range) => past.first_state(range)?,
-            Phase::Changes(from) => past.changes_from(*from)?,
+            Phase::Changes(from) => past.changes_from(*from, last)?,
             Phase::CurrentState(scan) => return scan.page(catalog, reader, clock_ms),
         };
         if steps.is_empty() && matches!(self.next, Phase::Changes(_)) {
-            steps.push(Step::End(past.history.version()));
-            next = Phase::CurrentState(
-                PastScan::new(&self.bucket, KeyRange::default(), 0, false, false, Moment::Now).without_lease_times(),
-            );
+            steps.push(Step::End(last));
+            let at = if last == past.history.version() { Moment::Now } else { Moment::Version(last) };
+            let scan = PastScan::new(&self.bucket, KeyRange::default(), 0, false, false, at);
+            next = Phase::CurrentState(scan.without_lease_times());
         }
         self.next = next;
         Ok((vec![Entry::of_history(steps.to_bytes())], ScanEnd::More))
@@ -184,10 +191,11 @@ impl Export {
 }
 
 impl Past<'_> {
-    fn beginning(&self) -> Step {
+    fn beginning(&self) -> Vec<Step> {
         let History { origin, keep_ms, first, first_ms, first_change, named_since, gaps, .. } = self.history.clone();
         let first_ms = self.wall_ms(first_ms);
-        Step::Begin(Beginning { origin, keep_ms, first, first_ms, first_change, named_since, gaps })
+        let begin = Step::Begin(Beginning { origin, keep_ms, first, first_ms, first_change, named_since, gaps });
+        [begin].into_iter().chain(self.history.yields().then_some(Step::Yields)).collect()
     }
 
     fn first_state(&self, range: &KeyRange) -> Result<(Vec<Step>, Phase), StoreError> {
@@ -203,9 +211,9 @@ impl Past<'_> {
         Ok((span.records.into_iter().flat_map(step).collect(), next))
     }
 
-    fn changes_from(&self, mut next: Position) -> Result<(Vec<Step>, Phase), StoreError> {
+    fn changes_from(&self, mut next: Position, last: Version) -> Result<(Vec<Step>, Phase), StoreError> {
         let (mut steps, mut bytes, mut replaced_bytes) = (Vec::new(), 0, 0);
-        for listed in self.fetch_changes(next)? {
+        for listed in self.fetch_changes(next)?.into_iter().take_while(|it| it.mark.position.version <= last) {
             let written = (listed.kind == Kind::Put).then(|| self.written_by(&listed)).transpose()?;
             let expiry_ms = written.as_ref().and_then(|record| record.header.expiry_ms).map(|ms| self.wall_ms(ms));
             let lease = written.as_ref().map(|record| record.header.lineage.lease).filter(|lease| *lease != 0);

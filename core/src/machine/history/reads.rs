@@ -38,7 +38,7 @@ pub(in crate::machine) struct Past<'a> {
 
 impl Catalog {
     pub(crate) fn has_history(&self, name: &BucketName) -> bool {
-        self.histories.contains_key(name)
+        self.buckets.histories.contains_key(name)
     }
 
     pub(in crate::machine) fn past<'a>(
@@ -50,7 +50,7 @@ impl Catalog {
         Ok(Past {
             reader,
             data_version: self.bucket(name)?.data_version(),
-            history: self.histories.get(name).ok_or_else(|| Error::no_history(name))?,
+            history: self.buckets.histories.get(name).ok_or_else(|| Error::no_history(name))?,
             generation: self.generation,
             clock_ms: clock_ms.max(self.clock_ms),
             walls_ahead_ms: self.walls_ahead_ms,
@@ -88,7 +88,7 @@ impl Catalog {
             return Err(Error::invalid("a group does not have so many buckets").into());
         }
         let describe = |history: &History| history.describe(self.walls_ahead_ms, &self.sizes);
-        Ok(Reply::Histories(buckets.iter().map(|name| self.histories.get(name).map(describe)).collect()))
+        Ok(Reply::Histories(buckets.iter().map(|name| self.buckets.histories.get(name).map(describe)).collect()))
     }
 
     /// Reads the changes of a history from the store.
@@ -142,7 +142,10 @@ impl<'a> Past<'a> {
 
     /// Returns the version of a moment, if that can be read.
     pub(crate) fn resolve(&self, moment: Moment) -> Result<Version, Failure> {
-        self.history.check_complete()?;
+        match moment {
+            Moment::Version(version) => self.history.check_complete_at(version.min(self.history.version()))?,
+            _ => self.history.check_complete()?,
+        }
         let (first, last) = (self.history.first, self.history.version());
         let clock_ms = match moment {
             Moment::Now => return Ok(last),

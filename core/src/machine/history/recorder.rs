@@ -82,6 +82,11 @@ impl Recorder {
         Err(Error::invalid(format!("the write replaces more than {max} MiB in a bucket with history: split it")))
     }
 
+    /// Returns the histories that have changed.
+    pub(super) fn changed_names(&self) -> impl Iterator<Item = &BucketName> {
+        self.changed.keys()
+    }
+
     fn of(&mut self, name: &BucketName) -> &mut Unwritten {
         self.changed.entry(name.clone()).or_default()
     }
@@ -93,10 +98,10 @@ impl Machine {
         self.meta.enter_epoch(epoch);
         self.watched_histories.clear();
         let generation = self.generation();
-        for (name, mut history) in Arc::unwrap_or_clone(std::mem::take(&mut self.histories)) {
+        for (name, mut history) in Arc::unwrap_or_clone(std::mem::take(&mut self.buckets.histories)) {
             history.skip_to(self.meta.version);
             writes.changes.insert(generation.history(&name), Some(history.to_bytes()));
-            Arc::make_mut(&mut self.histories).insert(name, history);
+            Arc::make_mut(&mut self.buckets.histories).insert(name, history);
         }
     }
 }
@@ -105,29 +110,29 @@ impl Applier<'_> {
     /// Returns a history, which must exist, in order to change it.
     pub(in crate::machine) fn history_mut(&mut self, name: &BucketName) -> &mut History {
         self.recorder.of(name);
-        Arc::make_mut(&mut self.machine.histories).get_mut(name).expect("the bucket has history")
+        Arc::make_mut(&mut self.machine.buckets.histories).get_mut(name).expect("the bucket has history")
     }
 
     /// Returns the schedule, with the changes of this entry so far.
     pub(in crate::machine) fn schedule(&mut self) -> &Schedule {
-        let Machine { schedule, histories, .. } = &mut *self.machine;
-        self.recorder.changed.keys().for_each(|name| schedule.update(name, histories.get(name)));
+        let Machine { schedule, buckets, .. } = &mut *self.machine;
+        self.recorder.changed.keys().for_each(|name| schedule.update(name, buckets.histories.get(name)));
         schedule
     }
 
     /// Gives a history to a bucket that has none.
     pub(in crate::machine) fn attach_history(&mut self, name: &BucketName, history: History) {
-        debug_assert!(self.machine.buckets.contains_key(name), "only a bucket has a history");
+        debug_assert!(self.machine.buckets.records.contains_key(name), "only a bucket has a history");
         self.recorder.of(name);
-        let replaced = Arc::make_mut(&mut self.machine.histories).insert(name.unshared(), history);
+        let replaced = Arc::make_mut(&mut self.machine.buckets.histories).insert(name.unshared(), history);
         debug_assert!(replaced.is_none(), "the records of a replaced history would stay forever");
     }
 
     /// Takes a bucket's history from it. The records of its changes stay.
     pub(in crate::machine) fn detach_history(&mut self, name: &BucketName) -> Option<History> {
-        self.machine.histories.get(name)?;
+        self.machine.buckets.histories.get(name)?;
         self.write_histories();
-        let history = Arc::make_mut(&mut self.machine.histories).remove(name)?;
+        let history = Arc::make_mut(&mut self.machine.buckets.histories).remove(name)?;
         self.machine.schedule.update(name, None);
         self.machine.ended_histories += 1;
         self.writes.insert(self.machine.generation().history(name), None);
@@ -160,7 +165,7 @@ impl Applier<'_> {
         let old = stored.clone().map(|bytes| StoredRecord::decode(store_key, bytes)).transpose()?;
         let old = old.filter(|old| old.header.lives_at(target.hidden_ms));
         let kind = match new {
-            NewValue::Put(_) | NewValue::Leased(..) | NewValue::Whole(..) => Kind::Put,
+            NewValue::Put(_) | NewValue::Updated(_) | NewValue::Leased(..) | NewValue::Whole(..) => Kind::Put,
             NewValue::Delete => Kind::Delete,
             NewValue::Expire => Kind::Expire,
         };
@@ -172,6 +177,7 @@ impl Applier<'_> {
         let before = old.as_ref().map_or(Lineage { puts: 0, ..Lineage::first(version) }, |old| old.header.lineage);
         let lineage = match new {
             NewValue::Whole(_, lease, &attributes) => Lineage { attributes, ..before.next(lease) },
+            NewValue::Updated(_) => before.next(before.lease),
             // A lock is advisory: a put of another protocol does not take it from its holder.
             NewValue::Put(_) | NewValue::Leased(_, 0) if before.attributes.lock.is_some() => before.next(before.lease),
             NewValue::Leased(_, lease) => before.next(lease),
@@ -242,7 +248,7 @@ impl Applier<'_> {
     }
 
     pub(in crate::machine) fn savepoint(&self, name: &BucketName) -> Option<Savepoint> {
-        let last = self.machine.histories.get(name)?.last;
+        let last = self.machine.buckets.histories.get(name)?.last;
         let none = Unwritten::default();
         let Unwritten { listed, recent, bytes, .. } = self.recorder.changed.get(name).unwrap_or(&none);
         Some(Savepoint { name: name.clone(), last, listed: listed.len(), recent: recent.len(), bytes: *bytes })
@@ -267,12 +273,12 @@ impl Applier<'_> {
         target: &TargetBucket,
         recorded_before: u64,
     ) -> Result<(), Error> {
-        if !target.has_history || !self.has_bounds() {
+        if !target.has_history || !self.has_bounds() || self.machine.buckets.histories[target.name].yields() {
             return Ok(());
         }
         let Some(max_bytes) = self.machine.bucket(target.name)?.max_bytes else { return Ok(()) };
         let unwritten = self.recorder.changed.get(target.name).map_or(0, |unwritten| unwritten.bytes);
-        let bytes = self.machine.histories[target.name].bytes.saturating_add(unwritten);
+        let bytes = self.machine.buckets.histories[target.name].bytes.saturating_add(unwritten);
         let excused = (self.recorder.bytes - recorded_before).min(max_bytes);
         // A restore passes through all past states, and writes each current key once more.
         if bytes.saturating_sub(excused) / HISTORY_PER_BOUND < max_bytes || is_unfinished(target.name) {
@@ -280,9 +286,10 @@ impl Applier<'_> {
         }
         Err(Error::QuotaExceeded(format!(
             "the history of bucket {:?} has no room for this write: it may have {HISTORY_PER_BOUND} times the \
-             bucket's maximum size of {max_bytes} bytes (max_bytes); compact it, or wait until its old changes are \
-             removed; reads and deletes still work",
-            target.name.as_str()
+             bucket's maximum size of {max_bytes} bytes (max_bytes); `drey compact {}` removes its old changes; reads \
+             and deletes still work",
+            target.name.as_str(),
+            target.name
         )))
     }
 
@@ -295,7 +302,7 @@ impl Applier<'_> {
         self.recorder.listed_bytes = 0;
         let mut changed = std::mem::take(&mut self.recorder.changed);
         for (name, unwritten) in &mut changed {
-            let Some(id) = self.machine.histories.get(name).map(|history| history.id) else { continue };
+            let Some(id) = self.machine.buckets.histories.get(name).map(|history| history.id) else { continue };
             let open = unwritten.listed.split_off(last_list_start(&unwritten.listed));
             let first = self.write_lists(id, &std::mem::replace(&mut unwritten.listed, open));
             unwritten.first_written = unwritten.first_written.or(first);
@@ -318,9 +325,9 @@ impl Applier<'_> {
     pub(in crate::machine) fn write_histories(&mut self) {
         for (name, Unwritten { listed, first_written, bytes, recent }) in std::mem::take(&mut self.recorder.changed) {
             let generation = self.machine.generation();
-            let Some(id) = self.machine.histories.get(&name).map(|history| history.id) else { continue };
+            let Some(id) = self.machine.buckets.histories.get(&name).map(|history| history.id) else { continue };
             let first = self.write_lists(id, &listed);
-            let history = Arc::make_mut(&mut self.machine.histories).get_mut(&name).expect("it was just found");
+            let history = Arc::make_mut(&mut self.machine.buckets.histories).get_mut(&name).expect("it was just found");
             history.bytes = history.bytes.saturating_add(bytes);
             history.oldest = history.oldest.or(first_written).or(first);
             self.writes.insert(generation.history(&name), Some(history.to_bytes()));

@@ -12,6 +12,7 @@ use crate::operation::KeyValue;
 use crate::operation::keyspace::{FIRST_VERSION, ImportState, ImportStep, ImportedChange};
 use crate::small_limits::BATCH_OPS_MAX;
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 /// The group's versions continue above those of an import, and JavaScript must still be able to
 /// read them.
@@ -50,7 +51,7 @@ impl ImportStep {
 
 impl Applier<'_> {
     pub(super) fn import(&mut self, name: &BucketName, source: u64, step: ImportStep) -> Result<(), Failure> {
-        let state = self.machine.histories.get(name).and_then(History::import);
+        let state = self.machine.buckets.histories.get(name).and_then(History::import);
         ensure(state.is_none_or(|state| state.source == source), "the bucket follows another store")?;
         let current = self.machine.version_of(name);
         match (step, state.map(|state| state.complete)) {
@@ -87,14 +88,19 @@ impl Applier<'_> {
     }
 
     fn begin_import(&mut self, name: &BucketName, version: Version, created_ms: u64) -> Result<(), Failure> {
-        let old = self.machine.buckets.get(name).copied();
+        let old = self.machine.buckets.records.get(name).copied();
         if let Some(old) = old {
-            let history = self.machine.histories.get(name);
+            let history = self.machine.buckets.histories.get(name);
             let is_imported = history.is_some_and(|history| history.import().is_some());
             let has_no_past = history.is_none_or(|history| history.oldest.is_none() && !history.has_leases());
             let is_unused = has_no_past && self.is_empty(old.data_version())?;
             ensure(is_imported || is_unused, "the bucket is in use: name another one, or drop it")?;
             ensure(history.is_none_or(|history| history.version() <= version), "the bucket has a later version")?;
+            let has_copy = history.and_then(History::import).is_some_and(|import| import.complete.is_some());
+            if has_copy && self.machine.is_protected(name) && self.format >= corrections::PROTECTION_KEEPS_IMPORTED_COPY
+            {
+                return Err(Error::protected(name).into());
+            }
             self.drop_bucket(name, None)?;
         }
         self.create_bucket(name, None, old.and_then(|old| old.max_bytes), false, created_ms)?;

@@ -19,6 +19,7 @@ impl Past<'_> {
             compacted: stored.compacted,
             granted: stored.granted,
             import: stored.import,
+            yields: self.history.yields(),
             is_paused: stored.paused_until_ms == u64::MAX,
             ..plain::Keyspace::default()
         };

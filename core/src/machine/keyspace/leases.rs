@@ -94,7 +94,7 @@ impl Applier<'_> {
             return;
         }
         self.keyspace_mut(name);
-        let keys = LeaseKeys(self.machine.generation().leases(self.machine.histories[name].id));
+        let keys = LeaseKeys(self.machine.generation().leases(self.machine.buckets.histories[name].id));
         for (id, record) in [(from, None), (to, Some(Bytes::new()))].into_iter().filter(|(id, _)| *id != 0) {
             self.put_record(keys.member(id, key), record);
         }
@@ -184,7 +184,7 @@ impl Applier<'_> {
 
     /// Gives each lease its whole time again, except those that an import or a restore has paused.
     pub(in crate::machine) fn restart_leases(&mut self) {
-        let running = self.machine.histories.iter().filter(|(_, history)| history.leases_due_ms().is_some());
+        let running = self.machine.buckets.histories.iter().filter(|(_, history)| history.leases_due_ms().is_some());
         for name in running.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
             self.keyspace_mut(&name).restarted_ms = Trailing(Some(self.machine.clock_ms()));
         }

@@ -11,6 +11,7 @@ use super::lease_records::{LockDelay, read_record};
 use crate::codec::Codec;
 use crate::error::Error;
 use crate::knobs::Knob;
+use crate::limits::LEASES_MAX;
 use crate::machine::applier::{Applier, Failure, NewValue, TargetBucket};
 use crate::machine::history::{History, Past, visit_records};
 use crate::machine::record::{StoredRecord, ValueRecord};
@@ -20,19 +21,33 @@ use crate::operation::keyspace::Lease;
 use crate::operation::keyspace::locks::{Attributes, LockSession, SESSIONS_MAX};
 use crate::store::StoreError;
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 /// With the largest descriptions, these fit into a page.
 const PAGE_SESSIONS_MAX: usize = 64;
 
 impl History {
-    /// Returns a number that rises whenever a lease begins or ends.
+    /// Returns a number that rises whenever a lease begins or ends. Like the version, it jumps at a recovery.
     pub(super) fn session_index(&self) -> u64 {
+        self.version().start_of_epoch().0.saturating_add(self.lease_events())
+    }
+
+    /// Returns one more than the number of leases that have begun plus the number of those that have ended.
+    fn lease_events(&self) -> u64 {
         let keyspace = self.keyspace.0.unwrap_or_default();
         keyspace.granted.saturating_mul(2).saturating_sub(keyspace.leases).saturating_add(1)
     }
 }
 
 impl Past<'_> {
+    /// Returns the number of leases, and the limit that applies to the next one. Only a keyspace near the limit of
+    /// sessions needs the store, to find out whether it has any.
+    pub(in crate::machine) fn leases_and_limit(&self) -> Result<(u64, u64), StoreError> {
+        let leases = self.history.keyspace.0.map_or(0, |keyspace| keyspace.leases);
+        let has_sessions = (SESSIONS_MAX / 2..=SESSIONS_MAX).contains(&leases) && !self.sessions(0)?.0.is_empty();
+        Ok((leases, if has_sessions { SESSIONS_MAX } else { LEASES_MAX }))
+    }
+
     /// Also returns a session that has ended, but still has keys.
     pub(super) fn session(&self, id: u64) -> Result<Option<LockSession>, StoreError> {
         read_record(self.reader, &self.lease_keys().session(id))
@@ -76,7 +91,10 @@ impl Applier<'_> {
             return Err(Error::QuotaExceeded(format!("the bucket has {SESSIONS_MAX} sessions, the maximum")).into());
         }
         let lease = self.grant(name, session.id, ttl_ms)?;
-        self.put_session(name, &LockSession { index: self.past(name)?.history.session_index(), ..session.clone() })?;
+        let history = self.past(name)?.history;
+        let has_epoch = self.format >= corrections::RECOVERY_SKIPS_ALL_INDEXES;
+        let index = if has_epoch { history.session_index() } else { history.lease_events() };
+        self.put_session(name, &LockSession { index, ..session.clone() })?;
         Ok(lease)
     }
 
@@ -85,7 +103,9 @@ impl Applier<'_> {
         if !session.is_valid() || past.lease_record(session.id)?.is_none() {
             return Err(Error::invalid("the session is not possible").into());
         }
-        let missing = session.index.saturating_sub(past.history.session_index());
+        let has_epoch = self.format >= corrections::RECOVERY_SKIPS_ALL_INDEXES;
+        let epoch_start = if has_epoch { Version(session.index).start_of_epoch().0 } else { 0 };
+        let missing = (session.index - epoch_start).saturating_sub(past.history.lease_events());
         self.put_record(past.lease_keys().session(session.id), Some(session.to_bytes()));
         // A restored keyspace has not counted the sessions that had ended.
         let keyspace = self.keyspace_mut(name);

@@ -52,9 +52,13 @@ pub(crate) struct Keyspace {
     import: Option<ImportState>,
     /// The end of the last outage. From then on, each lease lasts at least its whole time.
     restarted_ms: Trailing<u64>,
+    /// See [`History::yields`]. It can only be stored behind `restarted_ms`.
+    yields: Trailing<bool>,
 }
 
-codec! { struct Keyspace { compacted, leases, granted, first_expiry_ms, paused_until_ms, term, import, restarted_ms } }
+codec! {
+    struct Keyspace { compacted, leases, granted, first_expiry_ms, paused_until_ms, term, import, restarted_ms, yields }
+}
 
 impl History {
     /// Returns the history of a new keyspace, whose first state has this version.
@@ -88,9 +92,32 @@ impl History {
         self.keyspace.0?.import
     }
 
+    /// Returns whether it gives up its oldest changes when it is full. Any other history refuses writes then.
+    pub(super) fn yields(&self) -> bool {
+        self.keyspace.0.is_some_and(|keyspace| keyspace.yields.0.is_some())
+    }
+
+    pub(super) fn set_yielding(&mut self, yields: bool) {
+        if yields != self.yields() {
+            let keyspace = self.keyspace.0.get_or_insert_default();
+            keyspace.restarted_ms.0.get_or_insert(0);
+            keyspace.yields = Trailing(yields.then_some(true));
+        }
+    }
+
+    /// Returns the last version of which it has all changes. There is none during the first copy of an import.
+    pub(super) fn complete_version(&self) -> Option<Version> {
+        self.import().map_or(Some(self.version()), |import| import.complete)
+    }
+
     /// Fails while an import has written only a part of the current state.
     pub(crate) fn check_complete(&self) -> Result<(), Error> {
-        match self.import().is_some_and(|import| import.complete != Some(self.version())) {
+        self.check_complete_at(self.version())
+    }
+
+    /// Fails unless an import has written all of the state at a version.
+    pub(super) fn check_complete_at(&self, version: Version) -> Result<(), Error> {
+        match self.import().is_some_and(|import| import.complete < Some(version)) {
             true => Err(Error::NotReady("the keyspace is being copied".to_owned())),
             false => Ok(()),
         }

@@ -35,7 +35,7 @@ impl Catalog {
             let header = Header { version: past.history.version(), term: self.term };
             Ok(header.reply(past.read_keyspace(name, read, &self.key_counts)?))
         };
-        if self.buckets.contains_key(name) {
+        if self.buckets.records.contains_key(name) {
             return answer(self.past(reader, name, clock_ms)?);
         }
         let (reader, history) = (&MemoryStore::default(), &History::of_keyspace(name, Version(0), FIRST_VERSION, 0));

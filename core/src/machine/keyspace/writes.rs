@@ -5,6 +5,7 @@ use crate::limits::{HISTORY_MS_MAX, HISTORY_PER_BOUND, LEASE_MS_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue};
 use crate::machine::evaluator::Conditional;
 use crate::machine::history::History;
+use crate::machine::writes::history::check_keep;
 use crate::machine::writes::transaction;
 use crate::name::BucketName;
 use crate::operation::Moment;
@@ -13,11 +14,13 @@ use crate::operation::typed::Reply;
 use crate::small_limits::BATCH_OPS_MAX;
 use crate::system::access::KeySet;
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 impl KeyspaceWrite {
     pub(crate) fn validate(&self) -> Result<(), Error> {
         match self {
             KeyspaceWrite::Import { step, .. } => step.validate(),
+            KeyspaceWrite::CreateYielding { keep_ms, .. } => check_keep(*keep_ms),
             KeyspaceWrite::Transaction { transaction, .. } => transaction::validate(transaction, true),
             KeyspaceWrite::GrantSession { session, .. } if !session.is_valid() => {
                 Err(Error::invalid("the session's description or its lock delay is too large"))
@@ -44,11 +47,23 @@ impl Applier<'_> {
         let done = |()| Outcome::Done;
         let leases = |leases| Outcome::Leases { leases, next: None };
         let outcome = match *write {
-            KeyspaceWrite::Create { .. } if self.machine.buckets.contains_key(name) => Outcome::Done,
+            KeyspaceWrite::Create { .. } | KeyspaceWrite::CreateYielding { .. }
+                if self.machine.buckets.records.contains_key(name) =>
+            {
+                Outcome::Done
+            }
             KeyspaceWrite::Create { created_ms } => {
                 self.create_bucket(name, None, None, false, created_ms)?;
-                let is_known = self.machine.may_have_had_keyspace(name);
+                // The members that a recovery has given up may have had a keyspace of any name.
+                let may_be_lost = self.machine.epoch() > 0 && self.format >= corrections::RECOVERY_SKIPS_ALL_INDEXES;
+                let is_known = may_be_lost || self.machine.may_have_had_keyspace(name);
                 self.begin_keyspace(name, if is_known { self.machine.version() } else { FIRST_VERSION });
+                Outcome::Done
+            }
+            KeyspaceWrite::CreateYielding { created_ms, keep_ms } => {
+                self.create_bucket(name, None, None, false, created_ms)?;
+                self.set_history(name, Some(keep_ms))?;
+                self.history_mut(name).set_yielding(true);
                 Outcome::Done
             }
             KeyspaceWrite::Compact { to } => self.compact_once(name, to).map(done)?,
@@ -124,7 +139,7 @@ impl Applier<'_> {
         }
         // The size must include this entry's changes.
         self.write_histories();
-        let bytes = self.machine.histories[name].bytes;
+        let bytes = self.machine.buckets.histories[name].bytes;
         Ok(self.machine.bucket(name)?.max_bytes.is_none_or(|max_bytes| bytes / (HISTORY_PER_BOUND - 1) < max_bytes))
     }
 }

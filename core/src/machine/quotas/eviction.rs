@@ -94,12 +94,13 @@ impl Machine {
     /// Returns the evictions that the leader should propose.
     pub(crate) fn due_evictions(&self) -> Vec<Command> {
         let due = |(name, policy): (&BucketName, &Policy)| {
-            let bucket = self.buckets.get(name).filter(|bucket| policy.evicts && self.can_evict(name, bucket))?;
+            let bucket =
+                self.buckets.records.get(name).filter(|bucket| policy.evicts && self.can_evict(name, bucket))?;
             let max_bytes = bucket.max_bytes?;
             let bytes = self.sizes.at_least(bucket.data_version()).checked_sub(max_bytes)? + max_bytes / FREED_PART + 1;
             Some(Command { bucket: name.clone(), id: None, write: Write::Evict { step: policy.step, bytes } })
         };
-        self.policies.iter().filter_map(due).collect()
+        self.buckets.policies.iter().filter_map(due).collect()
     }
 }
 

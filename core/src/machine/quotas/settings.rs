@@ -5,16 +5,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::codec::{Codec, DecodeError, codec};
+use crate::codec::{Codec, codec};
 use crate::machine::Catalog;
 use crate::machine::applier::{Applier, Outcome};
-use crate::machine::keys::KIND_POLICY;
-use crate::machine::record::{damaged, read_kind};
 use crate::machine::state::Machine;
 use crate::name::BucketName;
 use crate::operation::typed::{Entry, Reply};
 use crate::sorted::SortedMap;
-use crate::store::{Read, StoreError};
 
 /// New settings of a bucket. None keeps a setting, and `Some(None)` removes a limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -30,7 +27,7 @@ pub struct LimitsChange {
 }
 
 /// The record that a bucket gets with the first change of its settings.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Policy {
     /// Whether the bucket makes room at its maximum size, by evicting the keys that expire soonest.
     pub evicts: bool,
@@ -54,6 +51,11 @@ impl Policy {
     /// Reads the value of an entry in the reply to [`ReadOp::Policies`](crate::internal::ReadOp::Policies).
     pub fn decode(value: Bytes) -> Option<Policy> {
         Policy::from_bytes(value).ok()
+    }
+
+    /// Returns the policy without the key at which an eviction continues, which not every reader may see.
+    pub(in crate::machine) fn shown(&self) -> Policy {
+        Policy { resume_key: Bytes::new(), ..*self }
     }
 
     /// Returns the change that gives a restored bucket this policy and these limits.
@@ -93,37 +95,19 @@ impl fmt::Display for LimitsChange {
     }
 }
 
-/// Checks a record, and returns its content. `name` is the part of its key behind the kind.
-pub(crate) fn check_policy_record(name: &[u8], record: &[u8]) -> Result<(BucketName, Policy), DecodeError> {
-    match BucketName::new(Bytes::copy_from_slice(name)) {
-        Ok(bucket) if !name.is_empty() => Ok((bucket, Policy::from_bytes(Bytes::copy_from_slice(record))?)),
-        _ => Err(DecodeError("a bad record of a bucket's policy")),
-    }
-}
-
 impl Machine {
     #[doc(hidden)]
     pub fn policy(&self, name: &BucketName) -> Option<&Policy> {
-        self.policies.get(name)
-    }
-
-    pub(in crate::machine) fn load_policies(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
-        let generation = self.generation();
-        for (key, record) in read_kind(reader, generation, KIND_POLICY)? {
-            let policy = check_policy_record(&generation.suffix(&key)[1..], &record);
-            Arc::make_mut(&mut self.policies).extend([policy.map_err(|error| damaged(&key, error))?]);
-        }
-        Ok(())
+        self.buckets.policies.get(name)
     }
 }
 
 impl Catalog {
     pub(crate) fn list_policies(&self) -> Reply {
         let entry = |(name, policy): (&BucketName, &Policy)| {
-            let shown = Policy { resume_key: Bytes::new(), ..*policy };
-            Some(Entry::plain(name.as_bytes().clone(), shown.to_bytes(), self.version, None))
+            Some(Entry::plain(name.as_bytes().clone(), policy.shown().to_bytes(), self.version, None))
         };
-        Reply::Entries(self.policies.iter().map(entry).collect())
+        Reply::Entries(self.buckets.policies.iter().map(entry).collect())
     }
 }
 
@@ -152,7 +136,7 @@ impl Applier<'_> {
     pub(in crate::machine) fn put_policy(&mut self, name: &BucketName, policy: Option<Policy>) -> Option<Policy> {
         policy.as_ref().or(self.machine.policy(name))?;
         self.put_record(self.machine.generation().policy(name), policy.as_ref().map(Codec::to_bytes));
-        let policies = Arc::make_mut(&mut self.machine.policies);
+        let policies = Arc::make_mut(&mut self.machine.buckets.policies);
         match policy {
             Some(policy) => policies.insert(name.unshared(), policy),
             None => policies.remove(name),

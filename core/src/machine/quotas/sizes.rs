@@ -63,7 +63,7 @@ impl Size {
 impl Machine {
     /// Returns the data versions whose sizes count against a bound.
     pub(in crate::machine) fn bounded_data_versions(&self) -> SortedSet<Version> {
-        let bounded = self.buckets.iter().filter(|(_, bucket)| bucket.max_bytes.is_some());
+        let bounded = self.buckets.records.iter().filter(|(_, bucket)| bucket.max_bytes.is_some());
         bounded.flat_map(|(name, bucket)| self.data_versions(name, bucket)).collect()
     }
 
@@ -78,8 +78,8 @@ impl Machine {
     /// Notes a write that is about to be applied. The reserve of workers lies above all data that others have added.
     pub(in crate::machine) fn note_write(&mut self, command: &Command) {
         if !self.sizes.by_bucket.is_empty()
-            && let Some(bucket) = self.buckets.get(&command.bucket).filter(|bucket| bucket.max_bytes.is_some())
-            && !self.histories.contains_key(&command.bucket)
+            && let Some(bucket) = self.buckets.records.get(&command.bucket).filter(|bucket| bucket.max_bytes.is_some())
+            && !self.buckets.histories.contains_key(&command.bucket)
             && command.write.space_needed() == SpaceNeeded::InBucket
         {
             self.sizes.renew_reserve(bucket.data_version());
@@ -89,7 +89,9 @@ impl Machine {
     /// Returns the size of a bucket's present keys and that of its past, as far as they are counted.
     fn counted_sizes(&self, name: &BucketName, bucket: &Bucket) -> (u64, u64) {
         let size = |version| self.sizes.at_least(version);
-        let history = self.histories.get(name);
+        let history = self.buckets.histories.get(name);
+        // A history that yields never makes its bucket full.
+        let history = history.filter(|history| !history.yields());
         let past = history.map_or(0, |it| it.bytes.saturating_add(it.former_data_versions().map(size).sum()));
         (size(bucket.data_version()), past)
     }
@@ -103,7 +105,7 @@ impl Machine {
             let (present, past) = self.counted_sizes(name, bucket);
             max_bytes.saturating_sub(present.max(past / HISTORY_PER_BOUND)) < NEARLY_FULL_BYTES.min(max_bytes / 2)
         };
-        let buckets = self.buckets.iter();
+        let buckets = self.buckets.records.iter();
         let found = buckets.filter(|(name, it)| it.max_bytes.is_some_and(|max| is_nearly_full(name, it, max)));
         found.map(|(name, _)| name.clone()).collect()
     }
@@ -114,17 +116,17 @@ impl Machine {
             return BucketBounds::new();
         }
         let bound = |(name, bucket): (&BucketName, &Bucket)| {
-            let (max_bytes, history) = (bucket.max_bytes?, self.histories.get(name));
+            let (max_bytes, history) = (bucket.max_bytes?, self.buckets.histories.get(name));
             let (present, past) = self.counted_sizes(name, bucket);
             let present = present.saturating_sub(self.eviction_slack(name, bucket));
             let is_full = present.max(past / HISTORY_PER_BOUND) >= max_bytes;
             // A restore passes through all past states, and writes each current key once more. The
             // last parts of a collection may add nothing to its size.
             let may_exceed = history.is_some() || self.heaps.contains_key(&bucket.data_version());
-            let is_full = is_full && !(may_exceed && is_unfinished(name) && !self.imports.contains_key(name));
+            let is_full = is_full && !(may_exceed && is_unfinished(name) && !self.buckets.imports.contains_key(name));
             Some((name.clone(), BucketBound { max_bytes, is_full }))
         };
-        self.buckets.iter().filter_map(bound).collect()
+        self.buckets.records.iter().filter_map(bound).collect()
     }
 }
 

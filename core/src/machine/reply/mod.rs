@@ -28,8 +28,8 @@ use crate::limits::{BUCKETS_PER_GROUP_MAX, ERROR_TEXT_BYTES_MAX, GET_MANY_KEYS_M
 use crate::machine::fields::{put_bucket_info, put_optional, take_bucket_info, take_count, take_optional};
 use crate::machine::reply::entries::{put_entry, put_plain_entry, take_entry};
 use crate::machine::writes::{decode_reply, encode_reply};
-use crate::operation::Entry as PlainEntry;
 use crate::operation::typed::{Page, ReadOp, Reply};
+use crate::operation::{BucketInfo, Entry as PlainEntry};
 use crate::types::{Version, ViewId};
 
 const FORMAT: u8 = 1;
@@ -53,6 +53,7 @@ tagged! {
         3: Transaction { version, branch },
         4: Keyspace { header, outcome },
         5: KeptError(error),
+        6: States(states),
         128: HistoryAwaited { next },
         129: ChangesOnDisk(read),
     }
@@ -114,6 +115,7 @@ pub(crate) fn encode(reply: &Result<Reply, Error>, out: &mut Vec<u8>) {
             | Reply::Transaction { .. }
             | Reply::Keyspace { .. }
             | Reply::KeptError(_)
+            | Reply::States(_)
             | Reply::Task(_)),
         ) => {
             out.put_u8(ENTRY);
@@ -187,6 +189,22 @@ fn take_page(input: &mut Cursor) -> Result<Page, DecodeError> {
         next: take_optional(input)?.map(ViewId::here),
         more: input.bool()?,
     })
+}
+
+impl Codec for BucketInfo {
+    fn put(&self, out: &mut Vec<u8>) {
+        put_bucket_info(self, out);
+    }
+
+    fn take(input: &mut Cursor, _: usize) -> Result<BucketInfo, DecodeError> {
+        take_bucket_info(input)
+    }
+
+    fn encoded_len(&self) -> usize {
+        let mut bytes = Vec::new();
+        put_bucket_info(self, &mut bytes);
+        bytes.len()
+    }
 }
 
 impl Codec for Error {

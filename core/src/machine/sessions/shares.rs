@@ -28,7 +28,7 @@ codec! { struct Tenant { owner, bucket } }
 
 impl Machine {
     pub(in crate::machine) fn tenant(&self, owner: Option<Owner>, bucket: &BucketName) -> Tenant {
-        let bucket = if self.buckets.contains_key(bucket) { xxh3_64(bucket.as_bytes()) } else { 0 };
+        let bucket = if self.buckets.records.contains_key(bucket) { xxh3_64(bucket.as_bytes()) } else { 0 };
         Tenant { owner: owner.map_or(0, Owner::number), bucket }
     }
 }

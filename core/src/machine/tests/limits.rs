@@ -82,7 +82,7 @@ fn a_full_history_takes_only_deletes() {
             replica.run(&vec![write.clone(); 100]);
             replica
         });
-        let bytes = |replica: &Replica| replica.machine.histories[&name("past")].bytes;
+        let bytes = |replica: &Replica| replica.machine.buckets.histories[&name("past")].bytes;
         assert!(bytes(&old) > 5 * bound && (bound..bound + MAX_BYTES).contains(&bytes(&new)), "{write:?}");
         let delete = batch("past", [BatchOp::Get { key: key("k") }, BatchOp::Delete { key: key("k") }]);
         assert_eq!(codes(&new.run(&[write, delete])), ["quota_exceeded", "ok"]);
@@ -96,5 +96,5 @@ fn one_write_does_not_flood_a_history_that_has_room() {
     replica.run(&[create_with_history("past", Some(4_000), 1_000), put_bytes("past", "k", 1_000)]);
     let replies = replica.run(&[batch("past", vec![touch(); 100]), batch("past", [touch()])]);
     assert_eq!(codes(&replies), ["quota_exceeded", "ok"]);
-    assert_eq!(replica.machine.histories[&name("past")].bytes, 1 + 1 + 1_000);
+    assert_eq!(replica.machine.buckets.histories[&name("past")].bytes, 1 + 1 + 1_000);
 }

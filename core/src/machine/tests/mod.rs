@@ -1,8 +1,21 @@
 //! Tests of the whole state machine: its codecs, and the effects of applied entries. `model` is a
 //! simple implementation that the state machine must agree with.
 
+/// Does not compile unless the patterns name all kinds, and fails unless each has a value.
+macro_rules! assert_all_kinds {
+    ($values:expr, $($kind:pat),+ $(,)?) => {
+        for value in &$values {
+            match value {
+                $($kind)|+ => {}
+            }
+        }
+        $(assert!($values.iter().any(|value| matches!(value, $kind)), "no entry has {}", stringify!($kind));)+
+    };
+}
+
 mod applying;
 mod codecs;
+mod corrections;
 mod delete_range;
 mod expiry;
 mod idempotency;
@@ -11,6 +24,7 @@ mod leases;
 mod limits;
 mod memory;
 mod model;
+mod policies;
 mod protection;
 mod sessions;
 mod sizes;

@@ -36,6 +36,7 @@ use crate::operation::typed::Entry;
 use crate::operation::{BatchOp, OpResult};
 use crate::small_limits;
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 const PUT: u8 = 0;
 const DELETE: u8 = 1;
@@ -256,12 +257,10 @@ impl Applier<'_> {
                 let is_blind = expiry_ms.is_none();
                 let existing = if is_blind { StoredValue::default() } else { self.existing(batch.target, key)? };
                 let record = ValueRecord::plain(batch.version, expiry_ms, value.clone());
-                self.set(
-                    batch,
-                    key,
-                    &existing,
-                    ValueRecord { has_client_ttl: Some(ttl_ms.is_some() && !carries_ttl(op)), ..record },
-                )?;
+                let record = ValueRecord { has_client_ttl: Some(ttl_ms.is_some() && !carries_ttl(op)), ..record };
+                self.check_room(batch, value.len())?;
+                let store_key = batch.target.store_key(key);
+                self.change(batch.target, store_key, existing.expiry_ms, NewValue::Put(&record), batch.version)?;
                 Ok(affected(1))
             }
             BatchOp::Delete { key } => {
@@ -282,8 +281,7 @@ impl Applier<'_> {
             BatchOp::Append { key, value } => self.append(batch, key, value),
             BatchOp::Replace { key, value } => {
                 let existing = self.existing(batch.target, key)?;
-                let expiry_ms = self.kept_expiry_ms(batch.target, &existing);
-                self.set(batch, key, &existing, ValueRecord::plain(batch.version, expiry_ms, value.clone()))?;
+                self.update(batch, key, &existing, value.clone())?;
                 Ok(affected(1))
             }
             BatchOp::Expire { key, ttl_ms } => {
@@ -317,8 +315,7 @@ impl Applier<'_> {
             Ok(sum) => Bytes::from(sum.to_string()),
             Err(why) => return Err(cannot("increment", key, why).into()),
         };
-        let expiry_ms = self.kept_expiry_ms(batch.target, &existing);
-        let record = self.set(batch, key, &existing, ValueRecord::plain(batch.version, expiry_ms, sum))?;
+        let record = self.update(batch, key, &existing, sum)?;
         let entry = self.entry_of(key, record);
         with_entry(batch, 1, Some(entry))
     }
@@ -334,8 +331,7 @@ impl Applier<'_> {
             batch.stored_bytes = batch.stored_bytes.saturating_sub(present.len() - present.len() / COPIES_PER_STORE);
         }
         let joined = Bytes::from([present, value].concat());
-        let expiry_ms = self.kept_expiry_ms(batch.target, &existing);
-        self.set(batch, key, &existing, ValueRecord::plain(batch.version, expiry_ms, joined))?;
+        self.update(batch, key, &existing, joined)?;
         Ok(affected(1))
     }
 
@@ -358,25 +354,24 @@ impl Applier<'_> {
         Ok(OpResult { affected, entry: None, keys })
     }
 
-    /// Returns the expiry time for a new value: an existing key keeps its own, a new key gets the
-    /// bucket's default.
-    fn kept_expiry_ms(&self, target: &TargetBucket, existing: &StoredValue) -> Option<u64> {
-        match &existing.record {
-            Some(record) => record.expiry_ms,
-            None => self.expiry_ms(target, None),
-        }
-    }
-
-    fn set(
+    /// Stores another value. An existing key keeps its time to live and its lease, and a new key gets the bucket's
+    /// default.
+    fn update(
         &mut self,
         batch: &mut RunningBatch,
         key: &Key,
         existing: &StoredValue,
-        record: ValueRecord,
+        value: Bytes,
     ) -> Result<ValueRecord, Failure> {
-        self.check_room(batch, record.value.len())?;
-        let store_key = batch.target.store_key(key);
-        self.change(batch.target, store_key, existing.expiry_ms, NewValue::Put(&record), batch.version)?;
+        self.check_room(batch, value.len())?;
+        let expiry_ms = match &existing.record {
+            Some(record) => record.expiry_ms,
+            None => self.expiry_ms(batch.target, None),
+        };
+        let record = ValueRecord::plain(batch.version, expiry_ms, value);
+        let keeps_lease = self.format >= corrections::UPDATE_KEEPS_LEASE;
+        let new = if keeps_lease { NewValue::Updated(&record) } else { NewValue::Put(&record) };
+        self.change(batch.target, batch.target.store_key(key), existing.expiry_ms, new, batch.version)?;
         Ok(record)
     }
 }

@@ -78,7 +78,7 @@ impl Applier<'_> {
         created_ms: u64,
     ) -> Outcome {
         let group = self.machine.group;
-        if let Some(existing) = self.machine.buckets.get(name) {
+        if let Some(existing) = self.machine.buckets.records.get(name) {
             if !if_not_exists {
                 return Err(Error::BucketExists(name.to_string()).into());
             }
@@ -87,7 +87,7 @@ impl Applier<'_> {
         if !self.machine.owns(name) {
             return Err(Error::invalid(format!("bucket {:?} does not belong to group {group}", name.as_str())).into());
         }
-        if self.machine.buckets.len() >= BUCKETS_PER_GROUP_MAX {
+        if self.machine.buckets.records.len() >= BUCKETS_PER_GROUP_MAX {
             let message = format!("group {group} has {BUCKETS_PER_GROUP_MAX} buckets, the maximum");
             return Err(Error::QuotaExceeded(message).into());
         }
@@ -102,22 +102,15 @@ impl Applier<'_> {
         if *name == BucketName::DEFAULT {
             return Err(Error::invalid("the bucket \"default\" cannot be dropped").into());
         }
-        let Some(bucket) = self.machine.buckets.get(name) else {
+        let Some(bucket) = self.machine.buckets.records.get(name) else {
             return Ok(Reply::Dropped { existed: false });
         };
         if created_version.is_some_and(|version| version != bucket.created_version) {
             return Ok(Reply::Dropped { existed: false });
         }
-        let data_version = bucket.data_version();
-        self.writes.insert(self.machine.generation().bucket(name), None);
-        self.end_import(name)?;
-        self.remove_history(name);
-        self.put_functions(name, None);
-        self.put_policy(name, None);
+        self.drop_aspects(name)?;
         let version = self.take_version();
         self.note_bucket_change(name, RecentKind::Drop, version);
-        self.machine.buckets_mut().remove(name);
-        self.leave_to_purge(data_version);
         Ok(Reply::Dropped { existed: true })
     }
 }

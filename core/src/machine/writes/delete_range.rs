@@ -159,7 +159,7 @@ impl Applier<'_> {
         in_steps: bool,
     ) -> Outcome {
         let target = self.target(name)?;
-        let emptyings = self.machine.histories.get(name).map_or(0, |history| history.emptyings.len());
+        let emptyings = self.machine.buckets.histories.get(name).map_or(0, |history| history.emptyings.len());
         if range.is_everything() && !return_keys && !in_steps && emptyings < Knob::EmptyingsKept.or(EMPTYINGS_KEPT_MAX)
         {
             return self.empty_bucket(&target);

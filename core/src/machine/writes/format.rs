@@ -17,7 +17,7 @@ use crate::system::SystemWrite;
 use crate::wire::format::{
     FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_HISTORY,
     FORMAT_WITH_IDENTITIES, FORMAT_WITH_KEYSPACES, FORMAT_WITH_MOVES, FORMAT_WITH_OWNERS, FORMAT_WITH_RANGES,
-    FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES,
+    FORMAT_WITH_READ_REPLICAS, FORMAT_WITH_RENAMES, corrections,
 };
 
 impl Command {
@@ -47,7 +47,9 @@ impl Write {
                 is_found
             }
             Write::Edits(edits) => edits.steps.iter().any(|step| matches!(step, EditStep::Op(op) if carries_ttl(op))),
-            _ => self.any_op(carries_ttl),
+            Write::Batch { ops } => ops.iter().any(carries_ttl),
+            Write::Txn { success, failure, .. } => success.iter().chain(failure).any(carries_ttl),
+            _ => false,
         }
     }
 
@@ -66,6 +68,7 @@ impl Write {
         match self {
             _ if self.has_op_of_format_18() => FORMAT_WITH_FORKS,
             Write::System(write) => write.format_needed(),
+            Write::Keyspace(KeyspaceWrite::CreateYielding { .. }) => corrections::CONSUL_HISTORY_YIELDS,
             Write::ChangeAccess(_)
             | Write::SetLimits(_)
             | Write::Evict { .. }
@@ -93,7 +96,10 @@ impl Write {
             Write::DeleteRange { .. } | Write::Expire { condition: Some(_), .. } => FORMAT_WITH_RANGES,
             // Older programs refuse a bucket with a bound, and their state would lack it.
             Write::CreateBucket { max_bytes: Some(_), .. } => FORMAT_WITH_RANGES,
-            Write::Batch { .. } | Write::Txn { .. } if self.any_op(came_with_ranges) => FORMAT_WITH_RANGES,
+            Write::Batch { ops } if ops.iter().any(came_with_ranges) => FORMAT_WITH_RANGES,
+            Write::Txn { success, failure, .. } if success.iter().chain(failure).any(came_with_ranges) => {
+                FORMAT_WITH_RANGES
+            }
             Write::CreateBucket { .. }
             | Write::DropBucket { .. }
             | Write::Put { .. }

@@ -8,7 +8,7 @@ use crate::name::BucketName;
 use crate::operation::Moment;
 use crate::operation::typed::Reply;
 
-pub(super) fn check_keep(keep_ms: u64) -> Result<(), Error> {
+pub(in crate::machine) fn check_keep(keep_ms: u64) -> Result<(), Error> {
     if (HISTORY_MS_MIN..=HISTORY_MS_MAX).contains(&keep_ms) {
         return Ok(());
     }
@@ -18,7 +18,11 @@ pub(super) fn check_keep(keep_ms: u64) -> Result<(), Error> {
 impl Applier<'_> {
     pub(in crate::machine) fn set_history(&mut self, name: &BucketName, keep_ms: Option<u64>) -> Outcome {
         match (self.target(name)?.has_history, keep_ms) {
-            (true, Some(keep_ms)) => self.history_mut(name).keep_ms = keep_ms,
+            (true, Some(keep_ms)) => {
+                let history = self.history_mut(name);
+                history.keep_ms = keep_ms;
+                history.set_yielding(false);
+            }
             (false, Some(_)) if self.machine.heaps.contains_key(&self.target(name)?.data_version) => {
                 let why = "the bucket has collections, or is still removing some, so it cannot have history";
                 return Err(Error::Refused(why.to_owned()).into());
@@ -28,7 +32,7 @@ impl Applier<'_> {
                 let history = History::new(name, id, keep_ms, self.machine.clock_ms());
                 self.attach_history(name, history);
             }
-            (true, None) if self.machine.histories[name].has_leases() => {
+            (true, None) if self.machine.buckets.histories[name].has_leases() => {
                 return Err(Error::Refused(
                     "the bucket has leases, which need its history: revoke them first".to_owned(),
                 )
@@ -63,7 +67,7 @@ impl Applier<'_> {
     fn describe_history(&self, name: &BucketName) -> Reply {
         // Each replica counts sizes at its own pace, so a reply to a write must not have them.
         let (walls_ahead_ms, sizes) = (self.machine.meta.stamp.walls_ahead_ms, [].into());
-        let info = self.machine.histories.get(name).map(|history| history.describe(walls_ahead_ms, &sizes));
+        let info = self.machine.buckets.histories.get(name).map(|history| history.describe(walls_ahead_ms, &sizes));
         Reply::Histories(vec![info])
     }
 
@@ -72,7 +76,7 @@ impl Applier<'_> {
         Ok(Past {
             reader: self,
             data_version: self.machine.bucket(name)?.data_version(),
-            history: self.machine.histories.get(name).ok_or_else(|| Error::no_history(name))?,
+            history: self.machine.buckets.histories.get(name).ok_or_else(|| Error::no_history(name))?,
             generation: self.machine.generation(),
             clock_ms: self.machine.clock_ms(),
             walls_ahead_ms: self.machine.meta.stamp.walls_ahead_ms,

@@ -27,7 +27,7 @@ mod expire;
 mod extended;
 mod extent;
 mod format;
-mod history;
+pub(super) mod history;
 mod keys_read;
 pub(super) mod limits;
 mod members;
@@ -50,11 +50,9 @@ use crate::machine::applier::{Applier, Outcome};
 use crate::machine::evaluator::{Conditional, Evaluated};
 use crate::machine::fields::take_bucket;
 use crate::machine::writes::command_writer::{Bookmark, CommandWriter, Flags, HAS_ID, HAS_KEYED_ID};
-use crate::name::KeyRange;
-use crate::operation::TransactionOp;
+use crate::operation::WriteId;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::typed::{Command, Reply, Write};
-use crate::operation::{BatchOp, WriteId};
 use crate::system::SystemWrite;
 pub(super) use batch_op::RunningBatch;
 pub(crate) use batch_op::size as op_bytes;
@@ -312,36 +310,6 @@ impl Write {
     }
 }
 
-impl Command {
-    /// Visits the ranges that the command may delete, except those of a single key.
-    #[doc(hidden)]
-    pub fn visit_deleted_ranges(&self, visit: &mut dyn FnMut(&KeyRange)) {
-        let mut visit = |range: &KeyRange| {
-            if range.only_key().is_none() {
-                visit(range);
-            }
-        };
-        match &self.write {
-            Write::DeleteRange { range, .. } => visit(range),
-            // Unlike `Write::visit_ops`, this copies no operation.
-            Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
-                transaction.visit_ops(&mut |op| {
-                    if let TransactionOp::Remove { range, .. } | TransactionOp::Op(BatchOp::DeleteRange { range, .. }) =
-                        op
-                    {
-                        visit(range);
-                    }
-                });
-            }
-            write => write.visit_ops(&mut |op| {
-                if let BatchOp::DeleteRange { range, .. } = op {
-                    visit(range);
-                }
-            }),
-        }
-    }
-}
-
 /// Returns whether the bytes of a command have the kind of a put.
 pub(super) fn is_put(command: &[u8]) -> bool {
     command.get(KIND_AT) == Some(&PUT)
@@ -508,6 +476,7 @@ pub(super) fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         | Reply::Transaction { .. }
         | Reply::Keyspace { .. }
         | Reply::KeptError(_)
+        | Reply::States(_)
         | Reply::Task(_) => unreachable!("`machine::reply` encodes these"),
         Reply::Status(_)
         | Reply::Changes(_)

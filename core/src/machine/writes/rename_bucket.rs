@@ -8,15 +8,14 @@
 use crate::codec::{Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
+use crate::machine::buckets::Renaming;
 use crate::machine::feed::RecentKind;
 use crate::machine::fields::take_bucket;
-use crate::machine::record::Bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::typed::{Reply, Write};
 use crate::types::Version;
-use crate::wire::format::FORMAT_WITH_FORKS;
 
 const REPLACE: u8 = 1 << 5;
 
@@ -53,57 +52,34 @@ impl Applier<'_> {
         if !self.machine.owns(to) {
             return Err(Error::invalid(format!("bucket {:?} does not belong to group {group}", to.as_str())).into());
         }
-        let replaced = self.machine.buckets.get(to).copied();
+        let replaced = self.machine.buckets.records.get(to).copied();
         if let Some(renamed) =
             replaced.filter(|bucket| [bucket.created_version, bucket.data_version()].contains(&created_version))
         {
             return Ok(Reply::Created { bucket: renamed.describe(to, group), created: false });
         }
-        let mut bucket = *self.machine.bucket(name)?;
+        let bucket = *self.machine.bucket(name)?;
         // A bucket that was emptied since lacks keys that the caller has written.
         if bucket.created_version != created_version || bucket.data_version() != created_version {
             return Err(Error::BucketNotFound(name.to_string()).into());
         }
-        if self.machine.histories.get(name).is_some_and(|history| history.replaying.is_some()) {
+        if self.machine.buckets.histories.get(name).is_some_and(|history| history.replaying.is_some()) {
             return Err(Error::invalid("the history cannot be restored: it has no end").into());
         }
         if self.machine.is_protected(to) {
             return Err(Error::protected(to).into());
         }
         let is_default = *to == BucketName::DEFAULT;
-        let has_only_keys = !self.machine.histories.contains_key(to) && !self.machine.with_functions.contains(to);
+        let has_only_keys =
+            !self.machine.buckets.histories.contains_key(to) && !self.machine.buckets.with_functions.contains(to);
         if let Some(replaced) = replaced
             && !replace
             && !(is_default && has_only_keys && self.is_empty(replaced.data_version())?)
         {
             return Err(Error::BucketExists(to.to_string()).into());
         }
-        let mut policy = self.put_policy(name, None);
-        if is_default && let Some(default) = replaced {
-            // This bucket always exists. It gets other keys, and keeps its limits unless a change has set the new ones.
-            let Bucket { default_ttl_ms, max_bytes, .. } = if policy.is_some() { bucket } else { default };
-            let had_default_ttl = bucket.default_ttl_ms.is_some() && self.format >= FORMAT_WITH_FORKS;
-            bucket = Bucket { emptied_version: Some(bucket.data_version()), default_ttl_ms, max_bytes, ..default };
-            policy = policy.or_else(|| self.machine.policy(to).cloned());
-            if had_default_ttl {
-                policy.get_or_insert_default().had_default_ttl = true;
-            }
-        }
-        self.put_policy(to, policy);
         let version = self.take_version();
-        self.writes.insert(self.machine.generation().bucket(name), None);
-        self.machine.buckets_mut().remove(name);
-        self.put_bucket(to, bucket);
-        self.move_functions(name, to)?;
-        let replaced_origin = self.remove_history(to);
-        if let Some(mut history) = self.detach_history(name) {
-            history.skip_to(version);
-            if replace && replaced.is_some() && replaced_origin != Some(history.origin) {
-                history.named_since = version.next();
-            }
-            self.attach_history(to, history);
-            self.resume_restored_leases(to);
-        }
+        self.rename_aspects(&Renaming { from: name, to, replaced, is_replacement: replace, version })?;
         if let Some(replaced) = replaced.filter(|_| !is_on(Mutation::ReplacedBucketStays)) {
             self.leave_to_purge(replaced.data_version());
         }
@@ -113,6 +89,6 @@ impl Applier<'_> {
         // are missing.
         self.note_bucket_change(to, RecentKind::Drop, version);
         self.machine.recent_changes.forget(to, version);
-        Ok(Reply::Created { bucket: bucket.describe(to, group), created: true })
+        Ok(Reply::Created { bucket: self.machine.bucket(to)?.describe(to, group), created: true })
     }
 }

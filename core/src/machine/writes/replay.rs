@@ -44,7 +44,7 @@ impl Context {
 impl Applier<'_> {
     pub(super) fn replay(&mut self, name: &BucketName, part: u64, steps: Bytes, is_copy: bool) -> Outcome {
         ensure(*name != BucketName::DEFAULT, "it needs a new bucket")?;
-        let expected = self.machine.histories.get(name).map_or(Some(0), |history| history.replaying);
+        let expected = self.machine.buckets.histories.get(name).map_or(Some(0), |history| history.replaying);
         if let Some(expected) = expected.filter(|expected| part >= *expected) {
             ensure(part == expected, "a part is missing")?;
             let steps = Vec::<Step>::from_bytes(steps);
@@ -90,6 +90,7 @@ impl Applier<'_> {
         ensure(history.replaying.is_some(), "it continues after its end")?;
         match step {
             Step::Begin(_) | Step::WallsAhead(_) => {}
+            Step::Yields => self.history_mut(name).set_yielding(true),
             Step::LeaseOfNext(id) => context.lease = id,
             Step::AttributesOfNext(attributes) => context.attributes = attributes,
             Step::Session(session) => self.put_session(name, &session)?,

@@ -23,7 +23,7 @@ impl Generator<'_> {
     pub(super) fn creation(&self) -> Write {
         let (default_ttl_ms, max_bytes) = (self.default_ttl_ms(), self.max_bytes());
         let (if_not_exists, created_ms) = (self.dice.one_in(2), self.dice.below(9));
-        match self.dice.below(10) {
+        match self.dice.below(12) {
             0..=3 => Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms },
             4..=6 => Write::CreateWithHistory {
                 default_ttl_ms,
@@ -33,6 +33,7 @@ impl Generator<'_> {
                 keep_ms: self.keep_ms(),
             },
             7 | 8 => Write::Keyspace(KeyspaceWrite::Create { created_ms }),
+            9 | 10 => Write::Keyspace(KeyspaceWrite::CreateYielding { created_ms, keep_ms: self.keep_ms() }),
             _ => self.import_from_etcd(),
         }
     }

@@ -9,8 +9,9 @@ use crate::machine::LoggedReplies;
 use crate::machine::choices::Choice;
 use crate::machine::inspection::DecodedEntry;
 use crate::model::refusal::Why;
-use crate::model::state::Answer;
+use crate::model::state::{Answer, Event};
 use crate::operation::HistoryInfo;
+use crate::operation::key_uses::{Keys, UsesKeys};
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
@@ -100,6 +101,9 @@ impl Model {
         let before = self.clone();
         self.history_bytes_before = self.history(&command.bucket).map_or(0, |history| history.bytes);
         let expected = self.write(command, answer);
+        if expected.is_ok() {
+            self.check_reported_keys(command, before.events.len());
+        }
         let agrees = match (&expected, answer) {
             (Ok(expected), Ok(reply)) => self.is_expected(expected, reply),
             (Err(why), Err(error)) => why.is_reported_as(error),
@@ -117,6 +121,23 @@ impl Model {
         }
         self.insist(agrees, || format!("{command:?}\n    has the reply {answer:?}\n    instead of {expected:?}"));
         expected.map_or_else(Outcome::Refused, |_| Outcome::Applied)
+    }
+
+    /// A write changes only keys that it reports to the policies. Its events begin at the position `first`.
+    fn check_reported_keys(&mut self, command: &Command, first: usize) {
+        let is_reported = |event: &Event| {
+            command.write.any_key_use(|key_use| match key_use.keys {
+                _ if !key_use.changes() => false,
+                Keys::Stored => true,
+                Keys::Range(range) if event.key.is_empty() => range.is_everything(),
+                Keys::Range(range) => range.contains(&event.key),
+                Keys::One(key) => *key == event.key,
+            })
+        };
+        // An import also drops its staged copies, which nobody else uses.
+        let is_staging = |event: &Event| event.key.is_empty() && event.bucket != command.bucket;
+        let hidden = self.events.iter().skip(first).find(|event| !is_reported(event) && !is_staging(event)).cloned();
+        self.insist(hidden.is_none(), || format!("{command:?} does not report its change {hidden:?}"));
     }
 
     /// Takes a refused write back. The acknowledgements of its tasks still count.

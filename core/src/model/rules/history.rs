@@ -26,6 +26,12 @@ impl Change {
 }
 
 impl Bucket {
+    /// Returns whether its history may give up changes early. Each emptying counts with the maximum size.
+    pub(super) fn has_history_to_yield(&self) -> bool {
+        let (Some(history), Some(max_bytes)) = (&self.history, self.max_bytes) else { return false };
+        history.yields() && history.bytes + history.emptyings() as u64 * max_bytes > HISTORY_PER_BOUND * max_bytes
+    }
+
     /// Returns the keys as they were at a version, by undoing all later changes.
     pub(crate) fn keys_at(&self, version: Version) -> OrdMap<Bytes, Value> {
         let mut keys = self.keys.clone();
@@ -42,6 +48,10 @@ impl Bucket {
 }
 
 impl History {
+    pub(crate) fn yields(&self) -> bool {
+        self.keyspace.as_ref().is_some_and(|keyspace| keyspace.yields)
+    }
+
     /// Continues after a higher version.
     pub(super) fn skip_to(&mut self, version: Version) {
         self.gaps.push((self.version, version));
@@ -134,7 +144,12 @@ impl Model {
         answer: &Answer,
     ) -> Result<Reply, Why> {
         match (self.bucket(name)?.history.is_some(), keep_ms) {
-            (true, Some(keep_ms)) => self.history_mut(name)?.keep_ms = keep_ms,
+            (true, Some(keep_ms)) => {
+                let history = self.history_mut(name)?;
+                history.keep_ms = keep_ms;
+                // A history that an operator has set never yields.
+                history.keyspace.iter_mut().for_each(|keyspace| keyspace.yields = false);
+            }
             (false, Some(keep_ms)) => {
                 require(!self.has_collections(name, answer)?, Why::HistoryWithCollections)?;
                 self.begin_history(name, keep_ms)?;
@@ -225,7 +240,10 @@ impl Model {
         };
         let excused = history.bytes.saturating_sub(self.history_bytes_before).min(*max_bytes);
         let has_room = (history.bytes - excused) / HISTORY_PER_BOUND < *max_bytes;
-        require(has_room || is_unfinished(name) || self.format < FORMAT_WITH_BOUNDS, Why::HistoryFull)
+        require(
+            has_room || history.yields() || is_unfinished(name) || self.format < FORMAT_WITH_BOUNDS,
+            Why::HistoryFull,
+        )
     }
 
     /// Gives up the states before a moment. A moment that is already gone changes nothing.

@@ -12,7 +12,7 @@ use crate::name::BucketName;
 use crate::operation::keyspace::{ImportState, ImportStep, ImportedChange};
 use crate::operation::replication::{ETCD, Import, ReplicationStep, Token};
 use crate::types::Version;
-use crate::wire::format::FORMAT_WITH_FORKS;
+use crate::wire::format::{FORMAT_WITH_FORKS, corrections};
 
 fn fits(holds: bool) -> Result<(), Why> {
     require(holds, Why::BadImportStep)
@@ -189,6 +189,9 @@ impl Model {
             let is_unused = old.keys.is_empty() && !has_leases && !has_past;
             fits(is_unused || self.import_of_keyspace(name).is_some())?;
             fits(old.history.as_ref().is_none_or(|history| history.version <= version))?;
+            let has_copy = self.import_of_keyspace(name).is_some_and(|import| import.complete.is_some());
+            let is_kept = old.protection.is_some() && self.format >= corrections::PROTECTION_KEEPS_IMPORTED_COPY;
+            require(!(has_copy && is_kept), Why::Protected)?;
             self.drop_bucket(name, None)?;
         }
         self.create(name, None, old.as_ref().and_then(|old| old.max_bytes), false, created_ms)?;

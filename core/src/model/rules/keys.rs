@@ -19,6 +19,7 @@ use crate::name::{BucketName, KeyRange};
 use crate::operation::keyspace::locks::{Attributes, Behavior};
 use crate::operation::{Condition, KeyValue};
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 /// When a new value expires.
 #[derive(Clone, Copy)]
@@ -197,10 +198,12 @@ impl Model {
             let before = old.unwrap_or(Value { puts: 0, ..new.clone() });
             // A restore writes each key once more, which must not take it off its lease.
             let keeps_lease = is_locked || is_unfinished(name);
+            // For a key with a lease, the lease is its time to live.
+            let is_update = matches!(expiry, Expiry::Kept) && self.format >= corrections::UPDATE_KEEPS_LEASE;
             new.created = before.created;
             new.puts = before.puts + 1;
             new.lease = match ties {
-                Ties::Plain if keeps_lease => before.lease,
+                Ties::Plain if keeps_lease || is_update => before.lease,
                 Ties::Lease(0) if is_locked => before.lease,
                 Ties::Plain => 0,
                 Ties::Lease(lease) | Ties::Exactly(lease, _) => lease,

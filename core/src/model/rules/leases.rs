@@ -23,7 +23,7 @@ const RELEASED_BYTES_MAX: usize = 4 << 10;
 
 impl Keyspace {
     /// Returns a number that rises whenever a lease begins or ends.
-    pub(crate) fn session_index(&self) -> u64 {
+    pub(crate) fn lease_events(&self) -> u64 {
         2 * self.granted - self.leases.len() as u64 + 1
     }
 }
@@ -100,16 +100,22 @@ impl Model {
     ) -> Result<keyspace::Lease, Why> {
         require((self.keyspace_mut(name)?.leases.len() as u64) < SESSIONS_MAX, Why::TooMany)?;
         let lease = self.grant(name, session.id, ttl_ms)?;
-        let index = self.keyspace_mut(name)?.session_index();
+        // A recovery skips the indexes that lost sessions may have had.
+        let index = self.epoch_part(self.version_of(name).0) + self.keyspace_mut(name)?.lease_events();
         self.describe_session(name, LockSession { index, ..session.clone() })?;
         Ok(lease)
+    }
+
+    fn epoch_part(&self, index: u64) -> u64 {
+        if self.format >= corrections::RECOVERY_SKIPS_ALL_INDEXES { Version(index).start_of_epoch().0 } else { 0 }
     }
 
     /// Makes a lease a session. The index of the keyspace never falls below that of a restored session.
     pub(super) fn describe_session(&mut self, name: &BucketName, session: LockSession) -> Result<(), Why> {
         require(self.keyspace(name).is_some_and(|it| it.leases.contains_key(&session.id)), Why::BadReplay)?;
+        let events = session.index - self.epoch_part(session.index);
         let keyspace = self.keyspace_mut(name)?;
-        keyspace.granted += session.index.saturating_sub(keyspace.session_index());
+        keyspace.granted += events.saturating_sub(keyspace.lease_events());
         keyspace.leases[&session.id].session = Some(session.clone());
         Ok(())
     }

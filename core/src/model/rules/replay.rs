@@ -79,6 +79,7 @@ impl Model {
         match step {
             ReplayStep::Begin(beginning) => self.begin_replay(name, beginning, context, answer)?,
             ReplayStep::WallsAhead(ahead_ms) => context.walls_ahead_ms = ahead_ms,
+            ReplayStep::Yields => self.keyspace_mut(name)?.yields = true,
             ReplayStep::LeaseOfNext(id) => context.lease = id,
             ReplayStep::AttributesOfNext(attributes) => context.attributes = attributes,
             ReplayStep::Session(session) => self.describe_session(name, session)?,

@@ -72,16 +72,18 @@ impl Model {
         Ok(is_due)
     }
 
-    /// Forgets the oldest changes of histories, if they are compacted or older than the time to keep them.
+    /// Forgets the oldest changes of histories, if they are compacted or older than the time to keep them, or if a
+    /// history that yields is full.
     pub(super) fn sweep_histories(&mut self) {
         let now_ms = self.state.clock_ms;
         let read = |it| if let Choice::ChangesForgotten(name, count) = it { Some((name, count)) } else { None };
         while let Some((name, count)) = self.follow(read) {
+            let is_full = self.bucket(&name).is_ok_and(Bucket::has_history_to_yield);
             let Ok(history) = self.history_mut(&name) else { continue };
             let forgotten = history.changes.slice(..count.min(history.changes.len()));
             history.bytes -= forgotten.iter().map(|change| change.bytes()).sum::<u64>();
             let Some(last) = forgotten.last().filter(|last| last.version >= history.first_change) else { continue };
-            let is_old = last.clock_ms + history.keep_ms <= now_ms && history.replaying.is_none();
+            let is_old = (is_full || last.clock_ms + history.keep_ms <= now_ms) && history.replaying.is_none();
             history.begin_at(last.version, last.clock_ms, last.version.next());
             self.insist(is_old, || format!("the history of {name} forgets {last:?} too early"));
         }

@@ -9,7 +9,7 @@ use crate::model::state::Answer;
 use crate::name::{BucketName, KeyRange};
 use crate::operation::keyspace::{FIRST_VERSION, Header, KeyspaceWrite, Outcome};
 use crate::operation::{BatchOp, Transaction, TransactionOp};
-use crate::wire::format::FORMAT_WITH_FORKS;
+use crate::wire::format::{FORMAT_WITH_FORKS, corrections};
 
 impl Model {
     /// Applies a write. The model looks at drey's answer only where drey is free to choose it.
@@ -106,9 +106,20 @@ impl Model {
                     // drey remembers only the hashes of names, so it may mistake a name for another one.
                     let is_later =
                         matches!(answer, Ok(Reply::Keyspace { header, .. }) if header.version > FIRST_VERSION);
-                    let is_first =
-                        !self.former_keyspaces.contains(name) && (self.former_keyspaces.is_empty() || !is_later);
+                    // After a recovery, nobody knows which names the lost members had.
+                    let may_be_lost = self.epoch > 0 && self.format >= corrections::RECOVERY_SKIPS_ALL_INDEXES;
+                    let is_first = !may_be_lost
+                        && !self.former_keyspaces.contains(name)
+                        && (self.former_keyspaces.is_empty() || !is_later);
                     self.begin_keyspace(name, if is_first { FIRST_VERSION } else { self.state.version })?;
+                }
+                Outcome::Done
+            }
+            KeyspaceWrite::CreateYielding { created_ms, keep_ms } => {
+                if self.bucket(name).is_err() {
+                    self.create(name, None, None, false, *created_ms)?;
+                    self.begin_history(name, *keep_ms)?;
+                    self.keyspace_mut(name)?.yields = true;
                 }
                 Outcome::Done
             }

@@ -81,6 +81,9 @@ pub enum KeyspaceWrite {
     /// Like `Grant`, for a lease that is a session.
     #[doc(hidden)]
     GrantSession { session: LockSession, ttl_ms: u64 },
+    /// Like `Create`, with a history that keeps changes for this time, and gives them up earlier if it is full.
+    #[doc(hidden)]
+    CreateYielding { created_ms: u64, keep_ms: u64 },
 }
 
 /// The reads of a keyspace.
@@ -258,6 +261,7 @@ codec! {
         6: Renew { ids },
         7: RevokeWithin { id, keys },
         8: GrantSession { session, ttl_ms },
+        9: CreateYielding { created_ms, keep_ms },
     }
 }
 codec! {

@@ -260,7 +260,7 @@ impl Shard {
             return executor.step = Step::Ready(tasks, None);
         }
         executor.step = Step::Confirming(tasks);
-        let op = ReadOp::GetMany { bucket: name.bucket.clone(), keys: Vec::new() };
+        let op = ReadOp::get_many(name.bucket.clone(), Vec::new());
         let deadline_ms = now.mono_ms + self.config.timing.leader_wait_ms;
         let id = self.request_for(Purpose::Confirmation(name), deadline_ms, Stage::Reading);
         self.with_replica(now, group, out, |replica, _| replica.read_linearizable(WaitingRead { id, op, stays: true }));

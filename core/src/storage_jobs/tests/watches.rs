@@ -64,7 +64,7 @@ fn a_watcher_gets_a_large_write_only_once_it_has_asked_for_its_memory() {
             with_previous: false,
             bytes_max,
         };
-        let reads = vec![(Ticket(1), ReadOp::ChangesUpTo(read.into()))];
+        let reads = vec![(Ticket(1), ReadOp::Changes { read: read.into(), is_bounded: true })];
         let done = worker.perform(StorageJob::Read { group: GROUP, reads, now_ms: 0, clock_ms: 0 });
         let StorageDone::Read { mut results, .. } = done else { panic!("{done:?}") };
         results.remove(0).1.unwrap()

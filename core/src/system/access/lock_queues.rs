@@ -5,7 +5,8 @@
 //! allow what a waiter does there, and no more: the places that it writes are empty, and soon expire.
 
 use super::BucketRights;
-use crate::name::{Key, KeyRange, after_prefix};
+use crate::name::{KeyRange, after_prefix};
+use crate::operation::key_uses::{Effect, KeyUse, Keys};
 
 const MARK: &[u8] = b"\0waiter/";
 
@@ -21,8 +22,8 @@ fn lock_of(place: &[u8]) -> Option<&[u8]> {
 }
 
 /// Returns whether a key is a place in the queue of a lock.
-pub(crate) fn is_place(key: &Key) -> bool {
-    lock_of(key.as_bytes()).is_some()
+pub(crate) fn is_place(key: &[u8]) -> bool {
+    lock_of(key).is_some()
 }
 
 impl BucketRights {
@@ -34,14 +35,21 @@ impl BucketRights {
         self.takes_lock(lock) && queue_end.is_some_and(|queue_end| *end <= queue_end)
     }
 
-    /// Returns whether a put writes a place in the queue of a lock that the user may take.
-    pub(super) fn takes_place(&self, key: &Key, value: &[u8], ttl_ms: Option<u64>) -> bool {
+    /// Returns whether a write takes or leaves a place in the queue of a lock that the user may take.
+    pub(super) fn allows_place(&self, key_use: KeyUse) -> bool {
+        match (key_use.keys, key_use.effect) {
+            (Keys::One(key), Effect::Put { value, ttl_ms, .. }) => self.takes_place(key, value, ttl_ms),
+            (Keys::One(key), Effect::Remove) => self.leaves_place(key),
+            _ => false,
+        }
+    }
+
+    fn takes_place(&self, key: &[u8], value: &[u8], ttl_ms: Option<u64>) -> bool {
         self.leaves_place(key) && value.is_empty() && ttl_ms.is_some_and(|ttl_ms| ttl_ms <= PLACE_TTL_MS_MAX)
     }
 
-    /// Returns whether a key is a place in the queue of a lock that the user may take.
-    pub(super) fn leaves_place(&self, key: &Key) -> bool {
-        lock_of(key.as_bytes()).is_some_and(|lock| self.takes_lock(lock))
+    fn leaves_place(&self, key: &[u8]) -> bool {
+        lock_of(key).is_some_and(|lock| self.takes_lock(lock))
     }
 
     fn takes_lock(&self, lock: &[u8]) -> bool {
@@ -69,7 +77,7 @@ mod tests {
     #[test]
     fn a_grant_for_a_lock_allows_only_empty_places_that_expire() {
         let takes = |rights: &BucketRights, key: String, value: &[u8], ttl_ms| {
-            rights.takes_place(&Key::new(key).expect("it is a key"), value, ttl_ms)
+            rights.takes_place(key.as_bytes(), value, ttl_ms)
         };
         let job = rights(&["job"], &["job"]);
         assert!(takes(&job, place("job"), b"", Some(10_000)));

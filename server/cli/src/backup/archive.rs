@@ -18,6 +18,8 @@ pub(crate) struct Contents {
     source: Source,
     buckets: Vec<(String, Count)>,
     identities: u64,
+    /// What it lacks of buckets that were importing.
+    pub(super) omissions: Vec<String>,
 }
 
 /// The contents of an archive in JSON.
@@ -56,10 +58,12 @@ impl Contents {
         let mut reader = Reader::new(input)?;
         let mut buckets = Vec::new();
         let mut identities = 0;
+        let mut omissions = Vec::new();
         let mut current: Option<(String, Loader)> = None;
         while let Some(part) = reader.next_part()? {
             match (part, &mut current) {
                 (Part::Identities(all), _) => identities = all.iter().count() as u64,
+                (Part::Omission(omission), _) => omissions.push(omission.to_string()),
                 (Part::Record(Record::Bucket(bucket)), _) => {
                     let name = bucket.name.as_str().to_owned();
                     current = Some((name, Loader::new(bucket.name, bucket.default_ttl_ms.is_some(), false)));
@@ -76,7 +80,7 @@ impl Contents {
                 _ => {}
             }
         }
-        Ok(Contents { source: reader.source().clone(), buckets, identities })
+        Ok(Contents { source: reader.source().clone(), buckets, identities, omissions })
     }
 
     /// Returns the numbers of buckets and keys, such as `3 buckets with 1,000,000 keys`.
@@ -91,7 +95,7 @@ impl Contents {
 
     pub(crate) fn print(&self, output: &mut Output, reach: Option<&Reach>) -> Result<(), Failure> {
         let Source { written_ms, cluster, program } = &self.source;
-        let notes = reach.map_or(&[][..], |reach| &reach.notes);
+        let notes = &[&self.omissions[..], reach.map_or(&[], |reach| &reach.notes)].concat();
         if output.is_json() {
             let view = |(bucket, count): &'_ (String, Count)| (bucket.clone(), *count);
             let buckets: Vec<(String, Count)> = self.buckets.iter().map(view).collect();

@@ -142,7 +142,8 @@ pub(super) async fn status(context: &mut Context) -> Result<(), Failure> {
             .gaps
             .iter()
             .map(|gap| ("gap", format!("{} to {}", format_time(gap.from_ms), format_time(gap.until_ms))));
-        for (name, value) in lines.into_iter().chain(gaps) {
+        let omissions = backup.omissions.iter().map(|omission| ("warning", omission.clone()));
+        for (name, value) in lines.into_iter().chain(gaps).chain(omissions) {
             context.output.line(&format!("{name:<13}{}", printable(value.as_bytes())))?;
         }
         context.output.line(&printable(format!("The backup {}.", backup.describe()).as_bytes()))?;

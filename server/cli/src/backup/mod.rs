@@ -120,7 +120,7 @@ impl BackupCommand {
 
 pub(crate) fn print_restored(
     context: &mut Context,
-    RestoreResponse { buckets, keys, identities, omitted_identities }: RestoreResponse,
+    RestoreResponse { buckets, keys, identities, omitted_identities, omissions }: RestoreResponse,
     started: Instant,
     as_of_ms: Option<u64>,
     notes: &[String],
@@ -138,6 +138,7 @@ pub(crate) fn print_restored(
         #[serde(skip_serializing_if = "<[_]>::is_empty")]
         notes: &'a [String],
     }
+    warn(&omissions);
     let output = &mut context.output;
     if output.is_json() {
         let [identities, omitted_identities] =

@@ -18,7 +18,7 @@ use serde::Serialize;
 
 use super::archive::Contents;
 use super::input::place_of_url;
-use super::{damaged, next, refused};
+use super::{damaged, next, refused, warn};
 use crate::output::file::OutputFile;
 use crate::output::progress::Progress;
 use crate::{Context, Exit, Failure};
@@ -106,6 +106,7 @@ pub(super) async fn save(context: &mut Context, args: SaveArgs) -> Result<(), Fa
     let verified = verified.join().map_err(|_| refused(what, "the verification panicked"))?;
     let contents = verified.map_err(|error| damaged("the archive is unusable", &error))?;
     target.complete().map_err(cannot_write)?;
+    warn(&contents.omissions);
     if is_stdout {
         return Ok(());
     }

@@ -26,6 +26,7 @@ use crate::keys::key_path::implied_bucket;
 use crate::output::file::OutputFile;
 use crate::output::progress::Progress;
 use crate::output::{note, shell_word};
+use crate::resp::database_of_bucket;
 use crate::{Context, Exit, Failure};
 
 /// How often the progress is saved. Before that, the file is synced to disk.
@@ -68,7 +69,13 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     let bucket = args.bucket.as_deref().unwrap_or(implied_bucket()).to_owned();
     let file = args.file.as_os_str().as_encoded_bytes();
     let of_prefix = if args.bucket.is_none() { words::prefix_for_file(context, &bucket, file).await } else { None };
-    let exported = match Format::of(args.format, &args.file) {
+    let format = Format::of(args.format, &args.file);
+    if args.bucket.is_none()
+        && let Some(failure) = refusal_of_empty_dump(context, &bucket, matches!(format, Format::Rdb(_))).await
+    {
+        return Err(failure.with(of_prefix));
+    }
+    let exported = match format {
         Format::Rows(format) => export_rows(context, args, format).await,
         Format::Rdb(dialect) => export_rdb(context, args, dialect).await,
     };
@@ -82,6 +89,22 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     }
     note::report(of_prefix);
     Ok(())
+}
+
+/// An export that names no bucket stands for all data. If it has none of that, it must not replace an earlier file.
+async fn refusal_of_empty_dump(context: &Context, bucket: &str, is_rdb: bool) -> Option<Failure> {
+    // If this fails, the export itself says why.
+    let mut filled = context.client.list_buckets("").await.ok()?;
+    filled.retain(|it| it.keys_estimate > 0);
+    let has_databases = is_rdb && bucket == "default";
+    if filled.iter().any(|it| it.name == bucket || (has_databases && database_of_bucket(&it.name).is_some())) {
+        return None;
+    }
+    let other = &filled.first()?.name;
+    let why = format!("bucket `{bucket}` has no keys, but `{other}` has");
+    let failure =
+        Failure::new(Exit::Refused, "the export would be empty", why, context.suggest(&format!("export {other} FILE")));
+    Some(failure.or(context.suggest("backup save FILE")))
 }
 
 /// Returns the number of keys in the file.

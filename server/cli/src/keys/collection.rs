@@ -9,7 +9,7 @@ use drey_service::json::collections::JsonPart;
 use serde::Serialize;
 
 use super::key_path::KeyPath;
-use super::object;
+use super::{facts, object};
 use crate::output::printable;
 use crate::{Context, Failure};
 
@@ -80,6 +80,9 @@ pub(super) async fn print(context: &mut Context, key_path: &KeyPath, read: ReadM
             }
             part.elements.iter().try_for_each(|strings| output.bytes((element_line(strings) + "\n").as_bytes()))?;
         }
+    }
+    if is_found && context.output.is_terminal() && !context.output.is_json_explicit() {
+        facts::print(context, key_path, read).await?;
     }
     Ok(is_found)
 }

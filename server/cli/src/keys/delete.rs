@@ -95,6 +95,7 @@ pub(crate) async fn delete(context: &mut Context, mut args: DeleteArgs) -> Resul
         return Err(Failure::usage(&what, "the command line has none", "drey delete BUCKET --prefix PREFIX"));
     }
     let (key_path, _) = KeyPath::read(context, &args.words, DELETE)?;
+    super::facts::warn_if_locked(context, &key_path).await;
     let condition = args.if_version.map(Condition::version_is);
     let return_previous = condition.is_some();
     let request = DeleteRequest { key: key_path.key.clone(), condition, return_previous, ..DeleteRequest::default() };

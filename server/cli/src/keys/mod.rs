@@ -4,6 +4,7 @@
 
 pub(crate) mod collection;
 pub(crate) mod delete;
+pub(crate) mod facts;
 pub(crate) mod key_path;
 pub(crate) mod lock;
 pub(crate) mod object;
@@ -19,8 +20,9 @@ use std::process::ExitCode;
 
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use drey_client::proto::{Condition, Entry, ExpireRequest, Moment, PutRequest};
+use drey_client::proto::{Condition, Entry, ExpireRequest, KeyFacts, Moment, PutRequest};
 use drey_client::{Code, ReadMode};
+use drey_service::internal::JsonFacts;
 use drey_service::internal::kubernetes::Object;
 use drey_service::json::JsonBytes;
 use drey_service::text::duration;
@@ -51,7 +53,7 @@ pub enum KeyCommand {
     /// Print the value of a key, or the elements of a collection
     ///
     /// The bucket is `default` if you omit it. A terminal shows an object of Kubernetes by its fields, and a
-    /// pipe gets its bytes.
+    /// pipe gets its bytes. A terminal and `--output json` also show the key's lease, lock and flags.
     #[command(override_usage = "drey get [OPTIONS] [BUCKET] <KEY>")]
     Get(GetArgs),
     /// Delete a key, or a range of keys
@@ -166,6 +168,7 @@ pub(crate) async fn set(context: &mut Context, args: SetArgs) -> Result<(), Fail
     let typed = value.unwrap_or_default();
     let value = if typed == "-" { stdin()? } else { Bytes::copy_from_slice(typed.as_bytes()) };
     let is_value_empty = value.is_empty();
+    facts::warn_if_locked(context, &key_path).await;
     let condition = if args.if_absent { Some(Condition::absent()) } else { args.if_version.map(Condition::version_is) };
     let request = PutRequest {
         key: key_path.key.clone(),
@@ -205,7 +208,15 @@ pub(crate) async fn set(context: &mut Context, args: SetArgs) -> Result<(), Fail
 }
 
 pub(crate) async fn get(context: &mut Context, args: GetArgs) -> Result<(), Failure> {
+    #[derive(Serialize)]
+    struct Found<'a> {
+        #[serde(flatten)]
+        entry: EntryLine<'a>,
+        #[serde(flatten)]
+        facts: JsonFacts,
+    }
     let (key_path, _) = KeyPath::read(context, &args.words, GET)?;
+    let is_current = args.at.is_none();
     let read = if args.local { ReadMode::Local } else { ReadMode::Linearizable };
     let bucket = context.client.bucket(&key_path.bucket);
     let entry = if let Some(at) = args.at {
@@ -226,17 +237,21 @@ pub(crate) async fn get(context: &mut Context, args: GetArgs) -> Result<(), Fail
         }
     };
     if context.output.is_json_explicit() {
-        context.output.json(&EntryLine::new(&entry, false))?;
-        return Ok(());
+        let found = if is_current { facts::read(&bucket, &key_path.key, read).await } else { KeyFacts::default() };
+        return Ok(context.output.json(&Found { entry: EntryLine::new(&entry, false), facts: found.into() })?);
     }
     if !context.output.is_terminal() {
         return Ok(context.output.bytes(&entry.value)?);
     }
     if let Some(object) = Object::of(&entry.value) {
-        return Ok(object::print(&mut context.output, &object, args.secrets)?);
+        object::print(&mut context.output, &object, args.secrets)?;
+    } else {
+        context.output.bytes(printable_lines(entry.value.strip_suffix(b"\n").unwrap_or(&entry.value)).as_bytes())?;
+        context.output.bytes(b"\n")?;
     }
-    context.output.bytes(printable_lines(entry.value.strip_suffix(b"\n").unwrap_or(&entry.value)).as_bytes())?;
-    context.output.bytes(b"\n")?;
+    if is_current {
+        facts::print(context, &key_path, read).await?;
+    }
     Ok(())
 }
 
@@ -251,6 +266,7 @@ pub(crate) async fn expire(context: &mut Context, args: ExpireArgs) -> Result<()
     }
     let (key_path, time) = KeyPath::read(context, &args.words, EXPIRE)?;
     let ttl_ms = parse_time_or_never(&time.unwrap_or_default())?;
+    facts::warn_if_locked(context, &key_path).await;
     let condition = args.if_version.map(Condition::version_is);
     let request = ExpireRequest { key: key_path.key.clone(), ttl_ms, condition, ..ExpireRequest::default() };
     let answer = context.client.bucket(&key_path.bucket).expire_with(request).await;

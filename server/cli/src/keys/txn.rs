@@ -7,8 +7,9 @@ use drey_client::proto::{self, op};
 use drey_client::{Batch, Code};
 use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{Key, KeyRange};
-use drey_core::operation::{BatchOp, Condition, Entry, OpResult, Write};
+use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
 use drey_core::{Error, Version};
+use drey_io::calls::requests;
 use drey_service::json::batches::{Txn, TxnResults};
 
 use super::key_path::implied_bucket;
@@ -80,8 +81,7 @@ fn read() -> Result<Vec<u8>, Failure> {
     Ok(text.map_err(|error| Failure::usage("invalid transaction", &error.to_string(), "drey txn --help"))?.into_bytes())
 }
 
-fn request_of(write: Write) -> drey_client::Txn {
-    let Write::Txn { compare, success, failure } = write else { return drey_client::Txn::new() };
+fn request_of(requests::Txn { compare, success, failure }: requests::Txn) -> drey_client::Txn {
     let batch = |ops: Vec<BatchOp>| ops.into_iter().fold(Batch::new(), |batch, op| batch.op(op_of(op)));
     let request = drey_client::Txn::new().then(batch(success)).otherwise(batch(failure));
     compare

@@ -3,12 +3,12 @@
 
 use crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use drey_client::Code;
-use drey_client::proto::{Bucket, CallsResponse, Entry, KeySize};
+use drey_client::proto::{Bucket, CallsResponse, KeySize};
 
 use super::Update;
 use super::events::{Event, Events};
 use super::prompt::{self, Prompt, PromptKind, PromptOutcome};
-use super::queries::{KEYS_MAX, KEYS_STEP, Keys, Query, QueryResult};
+use super::queries::{KEYS_MAX, KEYS_STEP, Keys, OpenedKey, Query, QueryResult};
 use super::table::{Step, TableState};
 use super::value::ValueFormat;
 use super::views::{Content, Page, View};
@@ -27,7 +27,7 @@ pub(super) struct App {
     /// buckets.
     pub(super) buckets: Option<Vec<Bucket>>,
     pub(super) keys: Option<Keys>,
-    pub(super) value: Option<Option<Entry>>,
+    pub(super) value: Option<Option<OpenedKey>>,
     pub(super) events: Events,
     pub(super) load: Option<CallsResponse>,
     pub(super) largest: Option<Vec<KeySize>>,
@@ -238,8 +238,8 @@ impl App {
     }
 
     fn change_value_format(&mut self) {
-        if let (View::Value(..), Some(Some(entry))) = (&self.page().view, &self.value) {
-            let value_format = self.page().value_format.unwrap_or_else(|| ValueFormat::detect(&entry.value)).next();
+        if let (View::Value(..), Some(Some(key))) = (&self.page().view, &self.value) {
+            let value_format = self.page().value_format.unwrap_or_else(|| ValueFormat::detect(&key.entry.value)).next();
             self.page_mut().value_format = Some(value_format);
         }
     }

@@ -12,6 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::Update;
 use super::changes::Changes;
 use crate::keys::collection::{element_line, scan_key, shown_value};
+use crate::keys::facts;
 use crate::live::event_stream::{self, MemberUpdate};
 use crate::live::load::largest_keys;
 
@@ -68,11 +69,19 @@ pub(super) enum Query {
 pub(super) enum QueryResult {
     Buckets(Vec<Bucket>),
     Keys(Keys),
-    Value(Option<Box<Entry>>),
+    Value(Option<Box<OpenedKey>>),
     Events(MemberUpdate),
     Load(CallsResponse),
     Largest(Vec<KeySize>),
     Failed(Error),
+}
+
+/// A key with its value.
+#[derive(Debug)]
+pub(super) struct OpenedKey {
+    pub(super) entry: Entry,
+    /// Sentences about its lease, its lock, its flags and its consumer groups.
+    pub(super) facts: Vec<String>,
 }
 
 /// The first keys of a range.
@@ -145,7 +154,10 @@ pub(super) async fn load(client: Client, query: Query, sender: Sender<Update>) {
             Query::Buckets => client.list_buckets("").await.map(QueryResult::Buckets),
             Query::Keys { bucket, prefix, count } => keys(&client, bucket, prefix, *count).await.map(QueryResult::Keys),
             Query::Value { bucket, key } => {
-                value(&client.bucket(bucket), key).await.map(|entry| QueryResult::Value(entry.map(Box::new)))
+                let bucket = client.bucket(bucket);
+                let facts = facts::lines(&facts::read(&bucket, key, ReadMode::Local).await);
+                let opened = |entry| Box::new(OpenedKey { entry, facts });
+                value(&bucket, key).await.map(|entry| QueryResult::Value(entry.map(opened)))
             }
             Query::Load => {
                 let request = CallsRequest { all_members: true, limit: LOAD_ROWS, ..CallsRequest::default() };
@@ -154,7 +166,7 @@ pub(super) async fn load(client: Client, query: Query, sender: Sender<Update>) {
             Query::Nothing | Query::Logs | Query::Calls | Query::Largest { .. } => return,
         };
         let is_large =
-            matches!(&loaded, Ok(QueryResult::Value(Some(entry))) if entry.value.len() > VALUES_BYTES_MAX / 16);
+            matches!(&loaded, Ok(QueryResult::Value(Some(key))) if key.entry.value.len() > VALUES_BYTES_MAX / 16);
         let interval = if is_large { interval * 5 } else { interval };
         let expires = loaded.as_ref().is_ok_and(QueryResult::has_expiring_keys);
         if !send(loaded.unwrap_or_else(QueryResult::Failed)).await {
@@ -181,7 +193,7 @@ impl QueryResult {
     fn has_expiring_keys(&self) -> bool {
         match self {
             QueryResult::Keys(keys) => keys.keys.iter().any(|key| key.ttl_ms.is_some()),
-            QueryResult::Value(entry) => entry.as_ref().is_some_and(|entry| entry.ttl_ms.is_some()),
+            QueryResult::Value(key) => key.as_ref().is_some_and(|key| key.entry.ttl_ms.is_some()),
             _ => false,
         }
     }

@@ -629,6 +629,59 @@ pub struct FindVersionResponse {
     pub version: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DescribeKeyRequest {
+    #[prost(string, tag = "1")]
+    pub bucket: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(enumeration = "ReadMode", tag = "3")]
+    pub read: i32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct KeyFacts {
+    /// The lease of etcd's API with which the key ends.
+    #[prost(fixed64, optional, tag = "1")]
+    pub lease: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "2")]
+    pub lock: ::core::option::Option<KeyLock>,
+    /// The flags of Consul's API.
+    #[prost(uint64, tag = "3")]
+    pub flags: u64,
+    /// The consumer groups of a stream.
+    #[prost(message, repeated, tag = "4")]
+    pub groups: ::prost::alloc::vec::Vec<ConsumerGroup>,
+    /// The stream has too many groups to list them.
+    #[prost(bool, tag = "5")]
+    pub has_too_many_groups: bool,
+}
+/// The lock that a session of Consul's API holds on a key.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KeyLock {
+    #[prost(string, tag = "1")]
+    pub session: ::prost::alloc::string::String,
+    /// How often the lock was acquired.
+    #[prost(uint64, tag = "2")]
+    pub lock_index: u64,
+    /// The key is deleted when the session ends. Otherwise only its lock is released.
+    #[prost(bool, tag = "3")]
+    pub is_deleted_with_session: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ConsumerGroup {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub name: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "2")]
+    pub consumers: u64,
+    /// The number of entries that were delivered and are not acknowledged.
+    #[prost(uint64, tag = "3")]
+    pub pending: u64,
+    #[prost(string, tag = "4")]
+    pub last_delivered_id: ::prost::alloc::string::String,
+    /// The number of entries that the group has not read. It is missing if deleted entries hide it.
+    #[prost(uint64, optional, tag = "5")]
+    pub lag: ::core::option::Option<u64>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct KeyHistoryRequest {
     #[prost(string, tag = "1")]
     pub bucket: ::prost::alloc::string::String,
@@ -1515,6 +1568,9 @@ pub struct BackupStatus {
     /// Why it has failed since.
     #[prost(string, tag = "14")]
     pub verification_failure: ::prost::alloc::string::String,
+    /// What a restore of the latest state would lack of buckets that are importing, in one sentence for each.
+    #[prost(string, repeated, tag = "15")]
+    pub omissions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BackupGap {
@@ -2208,7 +2264,7 @@ pub struct RestoreOptions {
     #[prost(bool, optional, tag = "3")]
     pub identities: ::core::option::Option<bool>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreResponse {
     #[prost(uint64, tag = "1")]
     pub buckets: u64,
@@ -2221,6 +2277,9 @@ pub struct RestoreResponse {
     /// asked for. The node's audit log names them.
     #[prost(uint64, tag = "4")]
     pub omitted_identities: u64,
+    /// What the archive lacks of buckets that were importing, in one sentence for each.
+    #[prost(string, repeated, tag = "5")]
+    pub omissions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Without an id, the snapshot is named after the time.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2596,6 +2655,25 @@ pub mod kv_client {
             let path = http::uri::PathAndQuery::from_static("/drey.v1.Kv/KeyHistory");
             let mut req = request.into_request();
             req.extensions_mut().insert(GrpcMethod::new("drey.v1.Kv", "KeyHistory"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Returns what the APIs of etcd, Consul and Redis have stored with a key. A missing key has no facts.
+        pub async fn describe_key(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DescribeKeyRequest>,
+        ) -> std::result::Result<tonic::Response<super::KeyFacts>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static("/drey.v1.Kv/DescribeKey");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("drey.v1.Kv", "DescribeKey"));
             self.inner.unary(req, path, codec).await
         }
         /// Returns the version that a bucket with history had at a time.

@@ -3,6 +3,7 @@ unary!("/drey.v1.Kv/GetMany", GetManyRequest, GetManyResponse);
 unary!("/drey.v1.Kv/Load", LoadRequest, BatchResponse);
 unary!("/drey.v1.Kv/DeleteRange", DeleteRangeRequest, DeleteRangeResponse);
 unary!("/drey.v1.Kv/KeyHistory", KeyHistoryRequest, KeyHistoryResponse);
+unary!("/drey.v1.Kv/DescribeKey", DescribeKeyRequest, KeyFacts);
 unary!("/drey.v1.Kv/FindVersion", FindVersionRequest, FindVersionResponse);
 unary!("/drey.v1.Kv/Expire", ExpireRequest, ExpireResponse);
 unary!("/drey.v1.Kv/OpenSession", OpenSessionRequest, OpenSessionResponse);

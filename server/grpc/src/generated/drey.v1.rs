@@ -122,6 +122,16 @@ pub mod kv_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
+        /// Returns what the APIs of etcd, Consul and Redis have stored with a key. A missing key has no facts.
+        async fn describe_key(
+            &self,
+            request: tonic::Request<::drey_client::proto::DescribeKeyRequest>,
+        ) -> std::result::Result<
+            tonic::Response<::drey_client::proto::KeyFacts>,
+            tonic::Status,
+        > {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
         /// Returns the version that a bucket with history had at a time.
         async fn find_version(
             &self,
@@ -739,6 +749,54 @@ pub mod kv_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = KeyHistorySvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/drey.v1.Kv/DescribeKey" => {
+                    #[allow(non_camel_case_types)]
+                    struct DescribeKeySvc<T: Kv>(pub Arc<T>);
+                    impl<
+                        T: Kv,
+                    > tonic::server::UnaryService<
+                        ::drey_client::proto::DescribeKeyRequest,
+                    > for DescribeKeySvc<T> {
+                        type Response = ::drey_client::proto::KeyFacts;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                ::drey_client::proto::DescribeKeyRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Kv>::describe_key(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DescribeKeySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

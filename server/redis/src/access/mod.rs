@@ -45,6 +45,16 @@ pub(crate) fn check(rights: &BucketRights, invocation: Invocation<'_>) -> Result
     denied.map_or(Ok(()), |channel| Err(denial("channel", repeat(channel))))
 }
 
+/// Returns whether the rules of a user allow any command that writes. A script can only run commands that they allow.
+pub fn allows_writes(rules: &[String]) -> bool {
+    let subcommands = rules.iter().filter_map(|rule| rule.split_once('|')).map(|(_, first)| first);
+    let firsts: Vec<&str> = ["", "LOAD"].into_iter().chain(subcommands).collect();
+    Command::all().any(|command| {
+        let writes = |first: &[u8]| command.categories(first).any(|category| category == "write");
+        firsts.iter().map(|first| first.as_bytes()).any(|first| writes(first) && may_run(rules, command, first))
+    })
+}
+
 /// The last rule that applies decides.
 fn may_run(rules: &[String], command: &Command, first: &[u8]) -> bool {
     let is_named = |name: &str| is(name.as_bytes(), command.name) || (name == "del" && command.name == "DELETE");

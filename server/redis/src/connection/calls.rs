@@ -1,9 +1,11 @@
 //! `SLOWLOG` and `MONITOR`. Both show the calls of all nodes and all protocols, on the buckets that the client may
 //! read.
 
+use crate::node_state::NodeState;
 use std::cmp::Reverse;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::{LazyLock, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::{LazyLock, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -34,24 +36,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The most processes whose positions are kept. Each start of a node adds one.
 const POSITIONS_MAX: usize = 256;
 
-/// The owner of each monitor.
-static MONITORS: Mutex<Vec<Owner>> = Mutex::new(Vec::new());
-
 /// Tells this process from those of other nodes, and from its node's earlier ones.
 static PROCESS: LazyLock<u64> = LazyLock::new(|| RandomState::new().hash_one(0));
 
 /// Answers a question about this node's calls.
-pub(crate) fn answer(topic: Topic, question: &Question) -> Answer {
+pub(crate) fn answer(topic: Topic, question: &Question, shared: &NodeState) -> Answer {
+    let Some(records) = shared.records.get() else { return Answer::default() };
     let visible = Visible::named(question.visible.iter().cloned());
     match topic {
-        Topic::SlowCalls => Answer { calls: newest(visible.slow_calls()), ..Answer::default() },
+        Topic::SlowCalls => Answer { calls: newest(visible.slow_calls(records)), ..Answer::default() },
         Topic::LatestCalls => {
             let own = question.positions.iter().find(|position| position.process == *PROCESS);
-            let (calls, next) = visible.calls_since(own.map(|position| position.next));
+            let (calls, next) = visible.calls_since(records, own.map(|position| position.next));
             Answer { calls, positions: vec![Position { process: *PROCESS, next }], ..Answer::default() }
         }
         _ => {
-            visible.forget_slow_calls();
+            visible.forget_slow_calls(records);
             Answer::default()
         }
     }
@@ -112,25 +112,26 @@ pub(crate) async fn slow_log(call: &Call, subcommand: &Bytes, arguments: &[Bytes
 
 /// A client that runs `MONITOR`.
 pub(crate) struct Monitor {
+    shared: Arc<NodeState>,
     owner: Owner,
     positions: Vec<Position>,
 }
 
 impl Monitor {
-    fn with_place(owner: Owner) -> Result<Monitor, Error> {
-        let mut owners = MONITORS.lock().unwrap_or_else(PoisonError::into_inner);
+    fn with_place(shared: &Arc<NodeState>, owner: Owner) -> Result<Monitor, Error> {
+        let mut owners = shared.monitors.lock().unwrap_or_else(PoisonError::into_inner);
         let own = owners.iter().filter(|other| **other == owner).count();
         if owners.len() >= MONITORS_MAX || own >= MONITORS_OF_IDENTITY_MAX {
             let why = format!("{} clients of this node run MONITOR already, and {own} of them are yours", owners.len());
             return Err(Error::Overloaded(why));
         }
         owners.push(owner);
-        Ok(Monitor { owner, positions: Vec::new() })
+        Ok(Monitor { shared: Arc::clone(shared), owner, positions: Vec::new() })
     }
 
     /// All nodes in reach keep their calls when this returns.
     pub(crate) async fn begin(call: &Call) -> Result<Monitor, Error> {
-        let mut monitor = Monitor::with_place(call.owner())?;
+        let mut monitor = Monitor::with_place(&NodeState::of(call.backend()), call.owner())?;
         monitor.poll(call).await?;
         Ok(monitor)
     }
@@ -167,7 +168,7 @@ impl Monitor {
 
 impl Drop for Monitor {
     fn drop(&mut self) {
-        let mut owners = MONITORS.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut owners = self.shared.monitors.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(place) = owners.iter().position(|owner| *owner == self.owner) {
             owners.swap_remove(place);
         }

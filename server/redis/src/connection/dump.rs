@@ -18,6 +18,7 @@ use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
 use drey_io::runtime;
 use drey_rdb::{Dialect, FileWriter, ValueWriter};
+use drey_service::internal::described::name_filled_buckets;
 use drey_service::internal::scan::scan_elements;
 use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use futures_lite::StreamExt;
@@ -140,6 +141,14 @@ async fn write(
                 }
             }
         }
+    }
+    if dump.as_ref().is_ok_and(|dump| dump.database.is_none())
+        && let Some(others) = name_filled_buckets(call).await?
+    {
+        return Err(Refusal::error(format_args!(
+            "the dump would be empty: the databases 0 to 15 have no keys, but other buckets have ({others}). `drey \
+             backup save` saves all of them, and `drey export BUCKET dump.rdb` writes one as an RDB file"
+        )));
     }
     Ok(off_executor(call, move || dump?.finish()).await?)
 }

@@ -5,9 +5,9 @@ use std::fmt::Write;
 use drey_core::name::BucketName;
 use drey_core::operation::ReadMode;
 use drey_io::NodeStatus;
+use drey_io::calls::states;
 use drey_service::Backend;
 use drey_service::internal::counts::{self, KeyCount};
-use drey_service::internal::quotas;
 use drey_service::pattern::Pattern;
 use drey_service::{Call, TimeSlice, buckets, status};
 
@@ -173,9 +173,10 @@ const PATTERN_BYTES_MAX: usize = 1 << 10;
 
 /// Returns the name that Redis has for the policy of a bucket, as this node knows it.
 pub(crate) async fn eviction_policy(call: &Call, bucket: &BucketName) -> &'static str {
-    let policies = async { quotas::among(call.backend().node()?, ReadMode::Local, [bucket]).await };
+    let policy =
+        async { states::of_bucket(call.backend().node()?, ReadMode::Local, bucket).await.map(|it| it?.policy) };
     let may_know = call.privileges().is_none_or(|privileges| privileges.uses(bucket.as_str()));
-    if may_know && policies.await.is_ok_and(|found| found.values().any(|it| it.evicts)) {
+    if may_know && policy.await.is_ok_and(|policy| policy.is_some_and(|policy| policy.evicts)) {
         "volatile-ttl"
     } else {
         "noeviction"

@@ -4,12 +4,12 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::{Command, Reply, Write};
 use drey_core::name::{BucketName, KeyRange};
+use drey_io::calls::requests::DeleteRange;
 use drey_service::Call;
 use drey_service::budgets::Resource;
 use drey_service::internal::scan::{Scan, scan};
-use drey_service::internal::{counts, kv, wrong_reply};
+use drey_service::internal::{counts, kv};
 use futures_lite::StreamExt;
 
 use crate::commands::cursors;
@@ -126,10 +126,9 @@ pub(crate) async fn size(call: &Call, bucket: &BucketName) -> Result<Value, Refu
 
 /// `FLUSHDB`. Deletes all keys of the bucket at once, whatever its size.
 pub(crate) async fn flush(call: &Call, bucket: &BucketName) -> Result<Value, Refusal> {
-    let write = Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false };
-    match kv::write(call, Command { bucket: bucket.clone(), id: None, write }).await {
-        Ok(Reply::DeleteRange { .. }) => Ok(Value::OK),
-        Ok(other) => Err(wrong_reply(&other).into()),
+    let write = DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false };
+    match kv::send(call, bucket.clone(), None, write).await {
+        Ok(_) => Ok(Value::OK),
         Err(error) => or_empty(bucket, error, Value::OK),
     }
 }

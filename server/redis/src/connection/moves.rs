@@ -4,12 +4,13 @@
 //! from the old one, if it has not changed meanwhile. A failure in between leaves it in both.
 
 use bytes::Bytes;
-use drey_core::internal::{Command, Entry, Reply, Write, mark_default_ttls};
+use drey_core::internal::{Entry, mark_default_ttls};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Condition, ReadMode, WriteId};
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
-use drey_service::internal::{counts, kv, wrong_reply};
+use drey_io::calls::requests::{self};
+use drey_service::internal::{described, kv};
 use drey_service::{Call, buckets};
 
 use super::batch;
@@ -85,15 +86,14 @@ async fn put(
     let mut success = vec![BatchOp::Put { key: key.clone(), value: entry.value, ttl_ms }];
     if ttl_ms.is_some() {
         let info = buckets::describe(call, source.clone()).await?;
-        if counts::had_default_ttl(call, info.default_ttl_ms, counts::policies(call, [source]).await?.get(source)) {
+        if described::had_default_ttl(call, &described::state_of(call, info).await?) {
             mark_default_ttls(&mut success);
         }
     }
-    let write = Write::Txn { compare, success, failure: Vec::new() };
+    let write = requests::Txn { compare, success, failure: Vec::new() };
     loop {
-        match apply(call, bucket, write.clone()).await {
-            Ok(Reply::Txn { succeeded, version, .. }) => return Ok(succeeded.then_some(version)),
-            Ok(other) => return Err(wrong_reply(&other)),
+        match kv::send(call, bucket.clone(), Some(WriteId::AUTOMATIC), write.clone()).await {
+            Ok(reply) => return Ok(reply.succeeded.then_some(reply.version)),
             Err(error) if is_unwritten(bucket, &error) => batch::create(call, bucket).await?,
             Err(error) => return Err(error),
         }
@@ -103,12 +103,6 @@ async fn put(
 /// Returns whether the key still had this version.
 async fn delete(call: &Call, bucket: &BucketName, key: &Key, version: Version) -> Result<bool, Error> {
     let condition = Some(Condition::VersionIs(version));
-    match apply(call, bucket, Write::Delete { key: key.clone(), condition, return_previous: false }).await? {
-        Reply::Delete { applied, .. } => Ok(applied),
-        other => Err(wrong_reply(&other)),
-    }
-}
-
-async fn apply(call: &Call, bucket: &BucketName, write: Write) -> Result<Reply, Error> {
-    kv::write(call, Command { bucket: bucket.clone(), id: Some(WriteId::AUTOMATIC), write }).await
+    let delete = requests::Delete { key: key.clone(), condition, return_previous: false };
+    Ok(kv::send(call, bucket.clone(), Some(WriteId::AUTOMATIC), delete).await?.applied)
 }

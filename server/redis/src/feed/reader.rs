@@ -12,6 +12,7 @@ use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{ChangesRead, ReadMode};
 use drey_core::placement::group_of;
 use drey_core::{Error, Version};
+use drey_io::calls::requests::{DescribeBucket, Request};
 use drey_io::calls::watch::{WAIT, Watch};
 use drey_io::internal::is_stalled;
 use drey_io::mailbox::Mailbox;
@@ -119,10 +120,8 @@ impl Reader {
                 next
             }
             Start::WhenCreated => {
-                match self.ask(ReadMode::Linearizable, ReadOp::DescribeBucket { bucket: self.bucket.clone() }).await? {
-                    Reply::Buckets(buckets) if buckets.len() == 1 => buckets[0].created_version,
-                    other => return Err(wrong_reply(&other)),
-                }
+                let describe = DescribeBucket { bucket: self.bucket.clone() };
+                describe.send(|read| self.ask(ReadMode::Linearizable, read)).await?.created_version
             }
         });
         Ok(())
@@ -163,7 +162,7 @@ impl Reader {
                 with_previous,
                 bytes_max,
             };
-            match self.ask(mode, ReadOp::ChangesUpTo(Box::new(read))).await? {
+            match self.ask(mode, ReadOp::Changes { read: Box::new(read), is_bounded: true }).await? {
                 // A listener that needs them has come during the wait.
                 Reply::Changes(_) if wants_previous() && !with_previous => {}
                 Reply::Changes(changes) => return Ok(changes),

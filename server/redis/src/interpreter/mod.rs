@@ -55,8 +55,13 @@ const RUN_MAX: Duration = Duration::from_secs(5);
 pub(crate) fn interpret(task: &Task, view: &mut Overlay, hub: &Hub) -> Outcome {
     let Ok(mut program) = Program::decode(task.program.clone()) else { return Outcome::Unsupported };
     if let Some(advance) = program.advance {
-        let report = replication::run(*advance, view).map(|report| report.encode_to_vec().into());
-        return report.map_or_else(Outcome::Failed, Outcome::Replied);
+        return match replication::run(*advance, view) {
+            Ok(report) => {
+                let written_keys = if program.lists_writes { view.written_keys() } else { Vec::new() };
+                Outcome::Replied(Report { written_keys, ..report }.encode_to_vec().into())
+            }
+            Err(error) => Outcome::Failed(error),
+        };
     }
     let Some(commands) = program.lines.iter().map(supported).collect::<Option<Vec<_>>>() else {
         return Outcome::Unsupported;

@@ -1,9 +1,8 @@
 //! The calls for batches and transactions.
 
-use drey_core::internal::{Command, Reply};
-use drey_core::operation::Write;
+use drey_io::calls::requests::{self, BatchReply, TxnReply};
 use drey_service::Call;
-use drey_service::internal::{consul, kv, wrong_reply};
+use drey_service::internal::{consul, kv};
 use drey_service::json::batches::{Batch, BatchResults, Txn, TxnResults, result_bytes};
 
 use super::buckets::{BucketPath, IdempotencyHeader};
@@ -27,13 +26,8 @@ pub(crate) async fn batch(
 ) -> Result<WithData<Json<BatchResults>>, Refusal> {
     let Input { path: BucketPath { bucket }, query, body: JsonBody(batch), id, .. } = input;
     let id = query.write_id(id)?;
-    let write = Write::try_from(batch)?.into();
-    match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
-        Reply::Batch { version, results } => {
-            Ok(WithData(result_bytes(&results), Json(BatchResults::new(version, results))))
-        }
-        other => Err(wrong_reply(&other).into()),
-    }
+    let BatchReply { version, results } = kv::send(call, bucket.0, id, requests::Batch::try_from(batch)?).await?;
+    Ok(WithData(result_bytes(&results), Json(BatchResults::new(version, results))))
 }
 
 pub(crate) async fn txn(
@@ -43,15 +37,10 @@ pub(crate) async fn txn(
     let Input { path: BucketPath { bucket }, query, body: JsonBody(txn), id, .. } = input;
     let id = query.write_id(id)?;
     let flags_of_version = txn.flags_of_version.map(drey_core::Version);
-    let command = Command { bucket: bucket.0, id, write: Write::try_from(txn)?.into() };
-    let reply = match flags_of_version {
-        Some(version) => Box::pin(consul::write_with_former_flags(call, command, version)).await?,
-        None => kv::write(call, command).await?,
+    let txn = requests::Txn::try_from(txn)?;
+    let TxnReply { succeeded, version, results } = match flags_of_version {
+        Some(version) => Box::pin(consul::write_with_former_flags(call, bucket.0, id, txn, version)).await?,
+        None => kv::send(call, bucket.0, id, txn).await?,
     };
-    match reply {
-        Reply::Txn { succeeded, version, results } => {
-            Ok(WithData(result_bytes(&results), Json(TxnResults::new(succeeded, version, results))))
-        }
-        other => Err(wrong_reply(&other).into()),
-    }
+    Ok(WithData(result_bytes(&results), Json(TxnResults::new(succeeded, version, results))))
 }

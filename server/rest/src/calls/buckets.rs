@@ -2,17 +2,18 @@
 
 use std::borrow::Cow;
 
-use drey_core::internal::{LimitsChange, Policy};
+use drey_core::internal::replication::ImportInfo;
+use drey_core::internal::{BucketState, LimitsChange};
 use drey_core::limits::{HISTORY_MS_MAX, HISTORY_MS_MIN};
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::{Error, Version};
+use drey_service::Call;
 use drey_service::buckets::{self, BucketOptions};
-use drey_service::internal::counts::{self, Described, KeyCount};
+use drey_service::internal::described::{self, Described};
 use drey_service::internal::{protection, quotas};
 use drey_service::json::history::History;
 use drey_service::json::values::TtlMs;
-use drey_service::{Call, history};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, de};
 
@@ -121,23 +122,34 @@ pub(crate) struct Bucket {
     /// The time to live of a key may be a default.
     #[serde(skip_serializing_if = "Option::is_none")]
     had_default_ttl: Option<bool>,
+    /// It follows another store: it refuses other writers, and expires no keys.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    importing: Option<Importing>,
 }
 
-impl Bucket {
-    fn with_policy(self, call: &Call, policy: Option<&Policy>) -> Bucket {
-        let had_default_ttl = counts::had_default_ttl(call, self.default_ttl_ms, policy).then_some(true);
+/// The import that a bucket follows.
+#[derive(Debug, Serialize, JsonSchema)]
+struct Importing {
+    /// The other store.
+    source: String,
+    /// The time since the last step of the import.
+    idle_ms: u64,
+    /// No process seems to run the import.
+    is_abandoned: bool,
+    /// The first copy from etcd is not complete, so the bucket cannot be read.
+    lacks_keys: bool,
+}
+
+impl From<Described> for Bucket {
+    fn from(Described { count, state, had_default_ttl }: Described) -> Bucket {
+        let BucketState { info, history, is_protected, policy, import, lacks_keys, .. } = state;
         let evicting = policy.filter(|policy| policy.evicts);
-        Bucket {
-            evicts: evicting.and(Some(true)),
-            evicted_keys: evicting.map(|policy| policy.evicted_keys),
-            had_default_ttl,
-            ..self
-        }
-    }
-}
-
-impl From<(KeyCount, Described)> for Bucket {
-    fn from((count, (info, history)): (KeyCount, Described)) -> Bucket {
+        let importing = |it: ImportInfo| Importing {
+            is_abandoned: it.is_abandoned(),
+            idle_ms: it.idle_ms,
+            source: it.import.source,
+            lacks_keys,
+        };
         Bucket {
             name: info.name.as_str().to_owned(),
             group: info.group.0,
@@ -149,10 +161,11 @@ impl From<(KeyCount, Described)> for Bucket {
             created_ms: info.created_ms,
             created_version: info.created_version.0,
             history: history.map(History::from),
-            is_protected: None,
-            evicts: None,
-            evicted_keys: None,
-            had_default_ttl: None,
+            is_protected: is_protected.then_some(true),
+            evicts: evicting.as_ref().and(Some(true)),
+            evicted_keys: evicting.map(|policy| policy.evicted_keys),
+            had_default_ttl: had_default_ttl.then_some(true),
+            importing: import.map(importing),
         }
     }
 }
@@ -172,16 +185,9 @@ pub(crate) struct Buckets {
 }
 
 pub(crate) async fn list(call: &Call, input: Input<(), ListQuery>) -> Result<WithData<Json<Buckets>>, Refusal> {
-    let found = counts::list(call, &input.query.prefix).await?;
+    let found = described::list(call, &input.query.prefix).await?;
     let data_bytes = found.len() * size_of::<BucketInfo>();
-    let protected = counts::protected(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
-    let policies = counts::policies(call, found.iter().map(|(_, (info, _))| &info.name)).await?;
-    let describe = |found: (KeyCount, Described)| {
-        let policy = policies.get(&found.1.0.name);
-        Bucket { is_protected: protected.contains(&found.1.0.name).then_some(true), ..found.into() }
-            .with_policy(call, policy)
-    };
-    Ok(WithData(data_bytes, Json(Buckets { buckets: found.into_iter().map(describe).collect() })))
+    Ok(WithData(data_bytes, Json(Buckets { buckets: found.into_iter().map(Bucket::from).collect() })))
 }
 
 /// The options of a new bucket.
@@ -232,16 +238,11 @@ pub(crate) async fn create(
     if must_be_new && !is_new {
         return Err(Error::ConditionFailed.into());
     }
-    let history = history::after_creation(call, &info, is_new, history_ms).await;
-    // The bucket exists by now, so a failed read must not fail the call.
-    let policy =
-        if is_new { None } else { counts::policies(call, [&info.name]).await.unwrap_or_default().remove(&info.name) };
-    let bucket = Bucket::from((counts::of_bucket(call, &info).await, (info, history)));
-    Ok(Created { is_new, body: bucket.with_policy(call, policy.as_ref()) })
+    Ok(Created { is_new, body: Described::after_creation(call, info, is_new, history_ms).await.into() })
 }
 
 pub(crate) async fn describe(call: &Call, input: Input<BucketPath>) -> Result<Json<Bucket>, Refusal> {
-    described(call, input.path.bucket.0).await
+    Ok(Json(described::describe(call, input.path.bucket.0).await?.into()))
 }
 
 /// New settings of a bucket. A missing field keeps its setting.
@@ -268,15 +269,7 @@ pub(crate) async fn update(
 ) -> Result<Json<Bucket>, Refusal> {
     let JsonBody(BucketChange { default_ttl_ms, max_bytes, evicts }) = input.body;
     quotas::set(call, input.path.bucket.0.clone(), LimitsChange::new(default_ttl_ms, max_bytes, evicts)).await?;
-    described(call, input.path.bucket.0).await
-}
-
-async fn described(call: &Call, name: BucketName) -> Result<Json<Bucket>, Refusal> {
-    let info = buckets::describe(call, name.clone()).await?;
-    let is_protected = counts::protected(call, [&name]).await?.contains(&name).then_some(true);
-    let policy = counts::policies(call, [&name]).await?.remove(&name);
-    let bucket = Bucket::from((counts::of_bucket(call, &info).await, (info, history::describe(call, name).await?)));
-    Ok(Json(Bucket { is_protected, ..bucket }.with_policy(call, policy.as_ref())))
+    Ok(Json(described::describe(call, input.path.bucket.0).await?.into()))
 }
 
 /// The result of a change of a bucket's protection.

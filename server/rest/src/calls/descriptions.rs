@@ -7,7 +7,7 @@ use drey_core::internal::Entry;
 use drey_core::operation::{self, ChangeKind};
 use drey_core::{Error, Version};
 use drey_service::internal::kubernetes::{Field, Object, Secrets};
-use drey_service::internal::kv;
+use drey_service::internal::{JsonFacts, facts, kv};
 use drey_service::{Call, history, large_json};
 use schemars::JsonSchema;
 use serde::de::IgnoredAny;
@@ -25,6 +25,8 @@ calls! {
     GetTypes: GET "/v1/buckets/{bucket}/types" => types;
     /// Returns the fields of an object of Kubernetes as text for people, whose form can change in any release.
     GetObject: GET "/v1/buckets/{bucket}/object" => object;
+    /// Returns what the APIs of etcd, Consul and Redis have stored with a key. A missing key has no facts.
+    GetFacts: GET "/v1/buckets/{bucket}/facts" => facts_of_key;
 }
 
 const KEYS_MAX: usize = 100;
@@ -105,6 +107,21 @@ fn format_of(value: &[u8]) -> &'static str {
     } else {
         "text"
     }
+}
+
+/// The key to describe.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct FactsQuery {
+    /// The key.
+    key: PathKey,
+}
+
+pub(crate) async fn facts_of_key(
+    call: &Call,
+    input: Input<BucketPath, FactsQuery>,
+) -> Result<Json<JsonFacts>, Refusal> {
+    let mode = operation::ReadMode::Linearizable;
+    Ok(Json(facts::of_key(call, mode, input.path.bucket.0, input.query.key.0).await?.into()))
 }
 
 /// The value to decode.

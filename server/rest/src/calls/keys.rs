@@ -3,11 +3,12 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use drey_core::internal::{Command, Reply, Write};
+use drey_core::internal::Write;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Condition, WriteId};
 use drey_core::{Error, Version};
-use drey_service::internal::{kv, wrong_reply};
+use drey_io::calls::requests::{self, DeleteReply, ExpireReply, PutReply, Request};
+use drey_service::internal::kv;
 use drey_service::json::values::TtlMs;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS, history};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -83,14 +84,32 @@ impl From<WriteHeaders> for KeyConditions {
     }
 }
 
+/// A write of one key with a condition.
+trait ConditionalWrite: Request<Operation = Write> {
+    /// Returns whether the condition held.
+    fn is_applied(reply: &Self::Reply) -> bool;
+}
+
+macro_rules! conditional_writes {
+    ($($write:ident),*) => {$(
+        impl ConditionalWrite for requests::$write {
+            fn is_applied(reply: &Self::Reply) -> bool {
+                reply.applied
+            }
+        }
+    )*};
+}
+
+conditional_writes!(Put, Delete, Expire);
+
 impl KeyConditions {
     /// Makes the write that `write` returns, only if the key meets the conditions.
-    async fn write(
+    async fn write<W: ConditionalWrite>(
         &self,
         call: &Call,
         Target { bucket, key, id }: Target,
-        write: impl Fn(Key, Option<Condition>) -> Write,
-    ) -> Result<Reply, Error> {
+        write: impl Fn(Key, Option<Condition>) -> W,
+    ) -> Result<W::Reply, Error> {
         let condition = match (&self.if_match, &self.if_none_match) {
             (None, None) => None,
             (Some(Tags::Any), None) => Some(Condition::Exists(true)),
@@ -99,17 +118,17 @@ impl KeyConditions {
             // Boxed, because it is rare, and would make the future of every write larger.
             _ => return Box::pin(self.read_and_write(call, Target { bucket, key, id }, write)).await,
         };
-        kv::write(call, Command { bucket, id, write: write(key, condition) }).await
+        kv::send(call, bucket, id, write(key, condition)).await
     }
 
     /// Handles the conditions that the log cannot express: checks the current version here, and
     /// writes only if the key still has it.
-    async fn read_and_write(
+    async fn read_and_write<W: ConditionalWrite>(
         &self,
         call: &Call,
         Target { bucket, key, id }: Target,
-        write: impl Fn(Key, Option<Condition>) -> Write,
-    ) -> Result<Reply, Error> {
+        write: impl Fn(Key, Option<Condition>) -> W,
+    ) -> Result<W::Reply, Error> {
         for _ in 0..ATTEMPTS_MAX {
             let part = call.new_part(TIMEOUT_DEFAULT_MS);
             let entry = kv::find(&part, ReadMode::Linearizable.into(), bucket.clone(), key.clone()).await?;
@@ -121,15 +140,9 @@ impl KeyConditions {
             // gets then.
             let condition = if hold { Condition::VersionIs(version) } else { NEVER };
             let write = write(key.clone(), Some(condition));
-            let reply = kv::write(call, Command { bucket: bucket.clone(), id, write }).await?;
-            let has_failed = matches!(
-                reply,
-                Reply::Put { applied: false, .. }
-                    | Reply::Delete { applied: false, .. }
-                    | Reply::Expire { applied: false, .. }
-            );
+            let reply = kv::send(call, bucket.clone(), id, write).await?;
             // With an id, each further attempt would get the reply of the first.
-            if !has_failed || !hold || id.is_some() {
+            if W::is_applied(&reply) || !hold || id.is_some() {
                 return Ok(reply);
             }
         }
@@ -224,13 +237,12 @@ pub(crate) async fn write_key(
         (None, ttl) => ttl.map(|TtlMs(ttl_ms)| ttl_ms),
     };
     let conditions = KeyConditions { if_match: headers.if_match, if_none_match: headers.if_none_match };
-    let write = |key, condition| Write::Put { key, value: value.clone(), ttl_ms, condition, return_previous: false };
+    let write = |key, condition| requests::Put { key, value: value.clone(), ttl_ms, condition, return_previous: false };
     match conditions.write(call, target, write).await? {
-        Reply::Put { applied: true, version, .. } => Ok(version),
-        Reply::Put { applied: false, version, .. } => {
+        PutReply { applied: true, version, .. } => Ok(version),
+        PutReply { applied: false, version, .. } => {
             Err(Refusal::condition_failed(Some(version).filter(|version| version.0 != 0)))
         }
-        other => Err(wrong_reply(&other).into()),
     }
 }
 
@@ -268,12 +280,11 @@ pub(crate) async fn expire(
         TtlOrNever(Ttl::Ms(ttl_ms)) => Some(ttl_ms),
         TtlOrNever(Ttl::Never) => None,
     };
-    let write = |key, condition| Write::Expire { key, ttl_ms, condition };
+    let write = |key, condition| requests::Expire { key, ttl_ms, condition };
     match KeyConditions::from(headers).write(call, Target { bucket: bucket.0, key, id }, write).await? {
-        Reply::Expire { applied: false, .. } => Err(Refusal::condition_failed(None)),
-        Reply::Expire { existed: false, .. } => Err(Refusal::key_not_found()),
-        Reply::Expire { version, .. } => Ok(Versioned(version, Written { version: version.0 })),
-        other => Err(wrong_reply(&other).into()),
+        ExpireReply { applied: false, .. } => Err(Refusal::condition_failed(None)),
+        ExpireReply { existed: false, .. } => Err(Refusal::key_not_found()),
+        ExpireReply { version, .. } => Ok(Versioned(version, Written { version: version.0 })),
     }
 }
 
@@ -284,10 +295,9 @@ pub(crate) async fn delete(call: &Call, input: Input<KeyPath, (), WriteHeaders>)
 
 /// Deletes a key, if it meets the conditions in the headers.
 pub(crate) async fn delete_key(call: &Call, target: Target, headers: WriteHeaders) -> Result<Deleted, Refusal> {
-    let write = |key, condition| Write::Delete { key, condition, return_previous: false };
+    let write = |key, condition| requests::Delete { key, condition, return_previous: false };
     match KeyConditions::from(headers).write(call, target, write).await? {
-        Reply::Delete { applied: false, .. } => Err(Refusal::condition_failed(None)),
-        Reply::Delete { existed, version, .. } => Ok(Deleted { existed, version: version.0 }),
-        other => Err(wrong_reply(&other).into()),
+        DeleteReply { applied: false, .. } => Err(Refusal::condition_failed(None)),
+        DeleteReply { existed, version, .. } => Ok(Deleted { existed, version: version.0 }),
     }
 }

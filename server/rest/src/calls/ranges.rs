@@ -4,13 +4,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::{Command, Entry, Page, Reply, Write};
+use drey_core::internal::{Entry, Page};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::Moment;
+use drey_io::calls::requests::{self, DeleteRangeReply};
+use drey_service::internal::kv;
 use drey_service::internal::scan::{Scan, current_version, range, scan_at};
 use drey_service::internal::search::Search;
-use drey_service::internal::{kv, wrong_reply};
 use drey_service::json::values::{JsonData, JsonEntry};
 use drey_service::{Call, history};
 use futures_lite::StreamExt;
@@ -259,15 +260,11 @@ pub(crate) async fn delete(
     if range.is_everything() != all {
         return Err(Refusal::invalid("name the keys by prefix, start or end, or all of them by all=true"));
     }
-    let write = Write::DeleteRange { range, return_keys, in_steps };
-    match kv::write(call, Command { bucket: bucket.0, id, write }).await? {
-        Reply::DeleteRange { deleted, keys, more, version } => {
-            let data_bytes = keys.iter().map(Bytes::len).sum();
-            let keys = keys.into_iter().map(JsonData).collect();
-            Ok(WithData(data_bytes, Json(DeletedRange { deleted, keys, more, version: version.0 })))
-        }
-        other => Err(wrong_reply(&other).into()),
-    }
+    let write = requests::DeleteRange { range, return_keys, in_steps };
+    let DeleteRangeReply { deleted, keys, more, version } = kv::send(call, bucket.0, id, write).await?;
+    let data_bytes = keys.iter().map(Bytes::len).sum();
+    let keys = keys.into_iter().map(JsonData).collect();
+    Ok(WithData(data_bytes, Json(DeletedRange { deleted, keys, more, version: version.0 })))
 }
 
 fn size_of_all(entries: &[Entry]) -> usize {

@@ -3,10 +3,10 @@
 //! The id of a write is in the query, and not in a header. So a node of an earlier release refuses the write, where
 //! it would ignore a header and apply the write again.
 
-use drey_core::internal::{Command, Reply, Write};
 use drey_core::operation::WriteId;
+use drey_io::calls::requests::OpenSession;
 use drey_service::Call;
-use drey_service::internal::{kv, wrong_reply};
+use drey_service::internal::kv;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -29,11 +29,8 @@ pub(crate) struct OpenedSession {
 }
 
 pub(crate) async fn open(call: &Call, input: Input<BucketPath>) -> Result<Json<OpenedSession>, Refusal> {
-    let command = Command { bucket: input.path.bucket.0, id: None, write: Write::OpenSession };
-    match kv::write(call, command).await? {
-        Reply::SessionOpened { session } => Ok(Json(OpenedSession { session })),
-        other => Err(wrong_reply(&other).into()),
-    }
+    let session = kv::send(call, input.path.bucket.0, None, OpenSession {}).await?.session;
+    Ok(Json(OpenedSession { session }))
 }
 
 /// The place of a write in a session.

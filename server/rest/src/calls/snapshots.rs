@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use drey_io::internal::RestoredIdentities;
+use drey_io::internal::RestoreReport;
 use drey_io::{RestoreOptions, Restored, Snapshot};
 use drey_service::Call;
 use schemars::JsonSchema;
@@ -131,6 +131,9 @@ pub(crate) struct RestoredView {
     /// The number of the snapshot's identities that cannot log in as they did, if there are any.
     #[serde(skip_serializing_if = "Option::is_none")]
     omitted_identities: Option<u64>,
+    /// What the snapshot lacks of buckets that were importing, if there are any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    omissions: Option<Vec<String>>,
 }
 
 pub(crate) async fn restore(
@@ -141,9 +144,11 @@ pub(crate) async fn restore(
     let options = RestoreOptions { buckets: buckets.into_iter().collect(), replace };
     let restored =
         call.administration().await?.restore_snapshot_with(&input.path.id, options, identities.into()).await?;
-    let (Restored { buckets, keys }, RestoredIdentities { added, omitted, .. }) = restored;
-    let [identities, omitted_identities] = [added, omitted.len() as u64].map(|count| (count > 0).then_some(count));
-    Ok(Json(RestoredView { buckets, keys, identities, omitted_identities }))
+    let (Restored { buckets, keys }, RestoreReport { identities, omissions }) = restored;
+    let [identities, omitted_identities] =
+        [identities.added, identities.omitted.len() as u64].map(|count| (count > 0).then_some(count));
+    let omissions = (!omissions.is_empty()).then(|| omissions.iter().map(ToString::to_string).collect());
+    Ok(Json(RestoredView { buckets, keys, identities, omitted_identities, omissions }))
 }
 
 /// A deleted snapshot.

@@ -51,6 +51,7 @@ const MODULES: &[(&str, &str)] = files! {
     "data/formats.js"
     "data/value.js"
     "data/entries.js"
+    "data/facts.js"
     "data/ranges.js"
     "data/editor.js"
     "data/dialogs.js"

@@ -5,10 +5,8 @@ use std::time::{Duration, Instant};
 
 use drey_core::Error;
 use drey_core::internal::access::AccessChange;
-use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
+use drey_core::internal::{Command, Operation, Reply, Write};
 use drey_core::name::BucketName;
-use drey_core::operation::ReadMode;
-use drey_core::placement::SYSTEM_GROUP;
 use drey_core::system::{Identities, Members};
 use drey_io::runtime;
 use futures_lite::future;
@@ -28,10 +26,7 @@ impl<B: Backend> Administration<'_, B> {
     /// Returns the members and users of the cluster, as a quorum has them.
     #[doc(hidden)]
     pub async fn current_members(&self) -> Result<Arc<Members>, Error> {
-        match self.call().ask(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, ReadOp::Members)).await? {
-            Reply::Members { members, .. } => Ok(members),
-            other => Err(wrong_reply(&other)),
-        }
+        self.call().read_members().await
     }
 
     /// Stores the change that `plan` computes from the present users and roles. It runs again if another administrator

@@ -9,7 +9,9 @@ use drey_client::proto::{
 };
 use drey_core::Error;
 use drey_core::internal::Write;
-use drey_core::internal::access::{NAME_BYTES_MAX, ROLES_MAX, Record, RecordName, Secret, SecretKind, User};
+use drey_core::internal::access::{
+    KEY_GRANTS_MAX, KeyGrant, Level, NAME_BYTES_MAX, ROLES_MAX, Record, RecordName, Secret, SecretKind, User,
+};
 use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_core::system::{Identities, SystemWrite};
@@ -22,7 +24,7 @@ use drey_tls::{generate_token, hash_token};
 use super::acl;
 use super::roles::{describe_edits, edit_grants};
 use crate::members::Administration;
-use crate::{Backend, Call};
+use crate::{Backend, Budgets, Call};
 use drey_core::printable::printable;
 
 pub(super) fn no_token(error: impl std::fmt::Display) -> Error {
@@ -144,13 +146,28 @@ pub async fn list(call: &Call, _: ListTokensRequest) -> Result<ListTokensRespons
     let identities = administration.users();
     let revoked = |record| if let Record::RevokedCertificate(name) = record { Some(name) } else { None };
     Ok(ListTokensResponse {
-        tokens: identities.users().map(|user| describe(user, &uses)).collect(),
+        tokens: identities.users().map(|user| describe(call, user, &uses)).collect(),
         revoked_certificates: identities.records().map_while(revoked).collect(),
         is_pending: identities.is_empty() && identities.has_any(),
     })
 }
 
-fn describe(user: &User, uses: &UseTimes) -> Token {
+/// Tells a node that starts how to find out whether the rules of a Redis user allow any command that writes.
+pub fn set_judge_of_commands(budgets: &Budgets, allows_writes: fn(&[String]) -> bool) {
+    budgets.allows_writes.get_or_init(|| allows_writes);
+}
+
+/// Returns a grant as it takes effect. Redis's `~*` allows writes to keys even if the user has no command that writes.
+fn effective_grant(call: &Call, user: &User, grant: &KeyGrant) -> KeyGrant {
+    let judged = user.commands.as_deref().zip(call.client().budgets().allows_writes.get());
+    let only_reads = judged.is_some_and(|(rules, allows_writes)| !allows_writes(rules));
+    KeyGrant {
+        level: if only_reads && grant.level == Level::Write { Level::Read } else { grant.level },
+        ..grant.clone()
+    }
+}
+
+fn describe(call: &Call, user: &User, uses: &UseTimes) -> Token {
     let now_ms = runtime::now().wall_ms;
     let last_use = |secret: &Secret| uses.get(&secret.id()).copied();
     let valid = user.secrets.iter().filter(|secret| secret.expires_ms.is_none_or(|at_ms| at_ms > now_ms));
@@ -158,7 +175,7 @@ fn describe(user: &User, uses: &UseTimes) -> Token {
         |it: &Secret| TokenSecret { created_ms: it.created_ms, expires_ms: it.expires_ms, last_used_ms: last_use(it) };
     Token {
         name: user.name.clone(),
-        grants: user.grants.iter().map(ToString::to_string).collect(),
+        grants: user.grants.iter().map(|grant| effective_grant(call, user, grant).to_string()).collect(),
         admin: user.is_admin,
         certificate: user.by_certificate,
         created_ms: user.created_ms,
@@ -186,7 +203,13 @@ pub async fn update(call: &Call, request: UpdateTokenRequest) -> Result<Token, E
     action.extend(ttl_ms.map(|ttl_ms| format!(" ttl_ms={ttl_ms}")));
     let changed = administration.change_access(&action, async |identities, change| {
         let mut user = existing(identities, name)?;
-        edit_grants(&mut user.grants, add_grants, remove_grants)?;
+        // A grant can be removed under the name that the list shows.
+        let as_stored = |text: &String| {
+            let shown = user.grants.iter().find(|grant| effective_grant(call, &user, grant).to_string() == *text);
+            shown.map_or_else(|| text.clone(), ToString::to_string)
+        };
+        let removed: Vec<String> = remove_grants.iter().take(KEY_GRANTS_MAX + 1).map(as_stored).collect();
+        edit_grants(&mut user.grants, add_grants, &removed)?;
         for role in remove_roles {
             let missing = || Error::NotFound(format!("{name} has no role {:?}", printable(role, NAME_BYTES_MAX)));
             user.roles.remove(user.roles.iter().position(|own| own == role).ok_or_else(missing)?);
@@ -202,7 +225,7 @@ pub async fn update(call: &Call, request: UpdateTokenRequest) -> Result<Token, E
             user.expires_ms = (ttl_ms > 0).then(|| runtime::now().wall_ms.saturating_add(ttl_ms));
         }
         change.put(identities, user.clone());
-        Ok(describe(&user, &UseTimes::new()))
+        Ok(describe(call, &user, &UseTimes::new()))
     });
     changed.await
 }

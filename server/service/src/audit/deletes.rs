@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::HashSet;
 
+use drey_core::internal::key_uses::UsesKeys;
 use drey_core::internal::{Operation, Reply, Write};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::keyspace::Outcome;
@@ -56,8 +57,8 @@ impl RangeDelete {
         let Operation::Write(command) = operation else { return None };
         let is_drop = matches!(command.write, Write::DropBucket { .. });
         let mut widest = is_drop.then(KeyRange::default);
-        command.visit_deleted_ranges(&mut |range| {
-            if widest.is_none() || has_all_keys(range) {
+        command.write.for_each_key_use(|key_use| {
+            if let Some(range) = key_use.removed_range().filter(|range| widest.is_none() || has_all_keys(range)) {
                 widest = Some(range.clone());
             }
         });

@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::{Operation, Reply, Write};
+use drey_core::internal::key_uses::UsesKeys;
+use drey_core::internal::{Operation, Reply};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::keyspace::{KeyspaceWrite, Outcome};
-use drey_core::operation::{BatchOp, TransactionOp};
+use drey_core::operation::keyspace::Outcome;
 
 use super::ADMINISTERED;
 use crate::access::AccessSettings;
@@ -35,8 +35,8 @@ impl AuditedWrite {
     }
 
     /// Begins a task that may write these keys.
-    pub fn of_task<'a>(
-        call: &Call,
+    pub fn of_task<'a, B: Backend>(
+        call: &Call<B>,
         bucket: &BucketName,
         keys: impl Iterator<Item = &'a Bytes>,
     ) -> Option<Box<AuditedWrite>> {
@@ -57,7 +57,7 @@ impl AuditedWrite {
     pub(crate) fn of<B: Backend>(call: &Call<B>, operation: &Operation) -> Option<Box<AuditedWrite>> {
         let Operation::Write(command) = operation else { return None };
         AuditedWrite::is_wanted(call, &command.bucket)
-            .then(|| AuditedWrite::new(call, &command.bucket, command.write.name(), keys_of(&command.write)))
+            .then(|| AuditedWrite::new(call, &command.bucket, command.write.name(), command.write.written_ranges()))
     }
 
     pub(crate) fn end(mut self, answer: &Result<Reply, Error>) {
@@ -113,51 +113,5 @@ impl Drop for AuditedWrite {
             let keys = line.iter().map(show).collect::<Vec<_>>().join(" ");
             tracing::info!(target: ADMINISTERED, identity, %from, %bucket, action, keys, "audit: {verb}");
         }
-    }
-}
-
-fn keys_of(write: &Write) -> [Vec<KeyRange>; 2] {
-    let of_ops = |ops: &Vec<BatchOp>| ops.iter().filter_map(key_of).collect();
-    let keys = match write {
-        Write::Put { key, .. } | Write::Delete { key, .. } | Write::Expire { key, .. } => {
-            vec![KeyRange::of_key(key.as_bytes().clone())]
-        }
-        Write::DeleteRange { range, .. } => vec![range.clone()],
-        Write::Batch { ops } => of_ops(ops),
-        Write::Txn { success, failure, .. } => return [success, failure].map(of_ops),
-        Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) => {
-            return [&transaction.success, &transaction.failure].map(|ops| ops.iter().flat_map(keys_in).collect());
-        }
-        Write::Load { parts, .. } => {
-            parts.decode().iter().flatten().map(|part| KeyRange::of_key(part.key.as_bytes().clone())).collect()
-        }
-        // The changes of whole buckets have their own lines.
-        _ => Vec::new(),
-    };
-    [keys, Vec::new()]
-}
-
-fn keys_in(op: &TransactionOp) -> Vec<KeyRange> {
-    match op {
-        TransactionOp::Op(op) => Vec::from_iter(key_of(op)),
-        TransactionOp::Transaction(nested) => nested.success.iter().chain(&nested.failure).flat_map(keys_in).collect(),
-        TransactionOp::Set { key, .. } => vec![KeyRange::of_key(key.as_bytes().clone())],
-        TransactionOp::Guarded(op) if op.action.is_write() => vec![KeyRange::of_key(op.key.as_bytes().clone())],
-        TransactionOp::Remove { range, .. } => vec![range.clone()],
-        _ => Vec::new(),
-    }
-}
-
-fn key_of(op: &BatchOp) -> Option<KeyRange> {
-    use BatchOp::{Append, Delete, DeleteRange, Expire, Get, Increment, Put, Replace};
-    match op {
-        Get { .. } => None,
-        DeleteRange { range, .. } => Some(range.clone()),
-        Put { key, .. }
-        | Delete { key }
-        | Increment { key, .. }
-        | Append { key, .. }
-        | Replace { key, .. }
-        | Expire { key, .. } => Some(KeyRange::of_key(key.as_bytes().clone())),
     }
 }

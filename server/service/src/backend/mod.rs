@@ -1,5 +1,7 @@
 //! The access of the service layer to the node.
 
+#![allow(deprecated, reason = "the released methods of a backend take the released operations")]
+
 mod any;
 mod shards;
 

@@ -101,7 +101,13 @@ pub struct Budgets {
     etcd_limits: OnceLock<EtcdLimits>,
     /// `--consul-datacenter`.
     pub(crate) datacenter: OnceLock<String>,
+    /// Returns whether the rules of a Redis user allow any command that writes.
+    pub(crate) allows_writes: OnceLock<fn(&[String]) -> bool>,
     pub(crate) access: OnceLock<crate::access::AccessSettings>,
+    /// The records of the node's calls.
+    pub(crate) records: OnceLock<Arc<crate::live::records::Records>>,
+    /// The number of the next watcher of a keyspace.
+    pub(crate) next_watcher: AtomicU64,
     checked_ms: AtomicU64,
     closed: AtomicU64,
 }
@@ -173,7 +179,10 @@ impl Budgets {
             script_time_limit_ms: AtomicU64::new(SCRIPT_TIME_DEFAULT.as_millis() as u64),
             etcd_limits: OnceLock::new(),
             datacenter: OnceLock::new(),
+            allows_writes: OnceLock::new(),
             access: OnceLock::new(),
+            records: OnceLock::new(),
+            next_watcher: AtomicU64::new(0),
             checked_ms: AtomicU64::new(0),
             closed: AtomicU64::new(0),
         };

@@ -23,7 +23,7 @@ pub(super) async fn expected_bytes<B: Backend>(call: &Call<B>, operation: &Opera
     if count == 0 {
         return usual_bytes;
     }
-    let read = ReadOp::GetManyUpTo { bucket: command.bucket.clone(), keys, bytes_max: 0 };
+    let read = ReadOp::GetMany { bucket: command.bucket.clone(), keys, bytes_max: 0 };
     let read = Operation::Read(command.group(call.groups()), ReadMode::Local, read);
     match call.backend.request(call.client.id(), read, MEASURE_WITHIN_MS).await {
         // The read ends at the first large value, and the others may be as large.

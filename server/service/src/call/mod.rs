@@ -402,6 +402,7 @@ impl<B: Backend> Ask for Call<B> {
         Call::groups(self)
     }
 
+    #[allow(deprecated, reason = "it is released")]
     async fn ask(&self, operation: released::Operation) -> Result<released::Reply, Error> {
         self.request(operation.into()).await.map(Into::into)
     }

@@ -15,6 +15,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drey_client::proto::{Finding, StatusResponse};
+use drey_core::internal::Omission;
 use drey_core::internal::sorted::IndirectSort;
 use drey_io::internal::{LastUses, state_of};
 use drey_io::{NodeHandle, runtime};
@@ -26,6 +27,7 @@ use sample::{Sample, Samples};
 const INTERVAL: Duration = Duration::from_secs(1);
 
 type Findings = Mutex<Vec<Finding>>;
+type Omissions = Mutex<Vec<Omission>>;
 
 /// Examines a node until it is dropped.
 #[derive(Debug)]
@@ -45,11 +47,13 @@ impl Examiner {
         };
         std::thread::Builder::new().name("drey-last-uses".to_owned()).spawn(save)?;
         let published = state_of::<Findings>(&node);
+        let omissions = state_of::<Omissions>(&node);
         let examine = move || {
             let mut samples = Samples::default();
             loop {
                 // A node whose shards do not answer keeps its last findings.
                 if let Ok(sample) = block_on(Sample::of(&node)) {
+                    locked(&omissions).clone_from(&sample.omissions);
                     samples.push(sample);
                     let found = rules::apply(&samples);
                     drey_io::internal::set_disk_slow(
@@ -97,6 +101,11 @@ pub(crate) fn current(node: &NodeHandle) -> Vec<Finding> {
         findings.retain(|finding| finding.kind != rules::NO_BACKUP);
     }
     findings
+}
+
+/// Returns what a backup would lack, as of the last sample.
+pub(crate) fn omissions(node: &NodeHandle) -> Vec<Omission> {
+    locked(&state_of::<Omissions>(node)).clone()
 }
 
 /// Merges the findings of several members, in the order of the rules. Causes come before their effects.

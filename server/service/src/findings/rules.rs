@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use drey_client::proto::Finding;
 use drey_core::internal::sorted::IndirectSort;
-use drey_core::internal::{CopyStage, CopyStatus};
-use drey_core::limits::HISTORY_MS_MAX;
-use drey_core::operation::GroupStatus;
+use drey_core::internal::{BucketState, CopyStage, CopyStatus};
+use drey_core::limits::{HISTORY_MS_MAX, HISTORY_PER_BOUND};
+use drey_core::operation::{BucketInfo, GroupStatus};
 use drey_core::{DiskSpaceLevel, GroupId, LogIndex, NodeId};
 use drey_io::Role;
 
@@ -249,34 +249,73 @@ fn lagging_members(samples: &Samples) -> Vec<Finding> {
     found
 }
 
+/// Each limit at which a bucket refuses writes has a rule here.
 fn buckets_near_quota(samples: &Samples) -> Vec<Finding> {
-    let latest = &samples.latest;
-    let near = latest.buckets.iter().filter_map(|(bucket, _)| {
+    let of_bucket = |bucket| [near_maximum_size(samples, bucket), nearly_full_history(bucket), many_leases(bucket)];
+    samples.latest.buckets.iter().flat_map(of_bucket).flatten().collect()
+}
+
+fn is_near(used: u64, max: u64) -> bool {
+    used >= max - max / 10
+}
+
+fn near_maximum_size(samples: &Samples, state: &BucketState) -> Option<Finding> {
+    let BucketInfo { name, bytes_estimate, max_bytes, .. } = &state.info;
+    let max_bytes = (*max_bytes)?;
+    let is_full = match &state.policy {
         // A bucket that evicts stays near its maximum by design.
-        let evicts = latest.policies.get(&bucket.name).is_some_and(|policy| policy.evicts);
-        let evicted = |sample: &Sample| sample.policies.get(&bucket.name).map(|policy| policy.evicted_keys);
-        if evicts
-            && samples.older_than(EVICTED_WITHIN_MS).next().is_none_or(|earlier| evicted(earlier) != evicted(latest))
-        {
-            return None;
+        Some(policy) if policy.evicts => {
+            let earlier = samples.older_than(EVICTED_WITHIN_MS).next()?;
+            let then = earlier.buckets.iter().find(|bucket| bucket.info.name == *name)?.policy.as_ref()?;
+            then.evicted_keys == policy.evicted_keys && *bytes_estimate >= max_bytes
         }
-        let max_bytes =
-            bucket.max_bytes.filter(|&max| bucket.bytes_estimate >= if evicts { max } else { max - max / 10 })?;
-        let name = bucket.name.as_str();
-        let (size, max) = (format_bytes(bucket.bytes_estimate), format_bytes(max_bytes));
-        let evidence = format!("it has {size} of {max}, at which it refuses writes that add data");
-        let next = format!(
-            "delete keys: `drey largest {name}` finds the largest; or raise the limit with `drey update {name}`"
-        );
-        Some(of_bucket(name, format!("bucket {name} is near its maximum size"), evidence, next))
-    });
-    near.collect()
+        _ => is_near(*bytes_estimate, max_bytes),
+    };
+    let (size, max) = (format_bytes(*bytes_estimate), format_bytes(max_bytes));
+    let evidence = format!("it has {size} of {max}, at which it refuses writes that add data");
+    let next =
+        format!("delete keys: `drey largest {name}` finds the largest; or raise the limit with `drey update {name}`");
+    is_full.then(|| of_bucket(name.as_str(), format!("bucket {name} is near its maximum size"), evidence, next))
+}
+
+fn nearly_full_history(state: &BucketState) -> Option<Finding> {
+    let name = &state.info.name;
+    let bytes = state.history?.bytes;
+    let max_bytes = state.info.max_bytes?.saturating_mul(HISTORY_PER_BOUND);
+    // One write can add as much as the bucket holds, which is a third of this limit.
+    if state.history_yields || bytes < max_bytes - max_bytes / HISTORY_PER_BOUND {
+        return None;
+    }
+    let evidence = format!(
+        "it has {} of {}, at which the bucket refuses writes that add data",
+        format_bytes(bytes),
+        format_bytes(max_bytes)
+    );
+    let next = format!(
+        "`drey compact {name}` removes old changes, `drey history {name} --keep TIME` keeps fewer, and `drey update \
+         {name}` raises the limit"
+    );
+    Some(of_bucket(name.as_str(), format!("the history of bucket {name} is near its maximum size"), evidence, next))
+}
+
+fn many_leases(state: &BucketState) -> Option<Finding> {
+    let name = &state.info.name;
+    if state.leases == 0 || !is_near(state.leases, state.leases_max) {
+        return None;
+    }
+    let evidence = format!(
+        "it has {} of {}, at which it refuses new ones",
+        format_count(state.leases),
+        format_count(state.leases_max)
+    );
+    let next = "look for a client that creates leases or sessions with long TTLs, and never ends them".to_owned();
+    Some(of_bucket(name.as_str(), format!("bucket {name} is near its limit of leases and sessions"), evidence, next))
 }
 
 fn uncompacted_histories(Samples { latest, .. }: &Samples) -> Vec<Finding> {
     let space = latest.status.disk_space.0;
     let room_bytes = space.free_bytes.saturating_sub(space.reserve_bytes);
-    let growing = latest.buckets.iter().filter_map(|(bucket, history)| {
+    let growing = latest.buckets.iter().filter_map(|BucketState { info: bucket, history, .. }| {
         let history = history.as_ref().filter(|history| history.keep_ms == HISTORY_MS_MAX)?;
         let age_ms = latest.wall_ms.saturating_sub(history.first_ms);
         let is_old = history.bytes >= HISTORY_BYTES_MIN && age_ms >= HISTORY_AGE_MS_MIN;
@@ -292,7 +331,8 @@ fn uncompacted_histories(Samples { latest, .. }: &Samples) -> Vec<Finding> {
 }
 
 fn abandoned_imports(Samples { latest, .. }: &Samples) -> Vec<Finding> {
-    let abandoned = latest.imports.iter().filter(|(_, info)| info.is_abandoned()).map(|(name, info)| {
+    let imports = latest.buckets.iter().filter_map(|bucket| Some((&bucket.info.name, bucket.import.as_ref()?)));
+    let abandoned = imports.filter(|(_, info)| info.is_abandoned()).map(|(name, info)| {
         let evidence = format!(
             "it follows {}, so it refuses writes and expires no keys, but `drey import` has been silent for {}",
             info.import.source,

@@ -1,24 +1,21 @@
-//! The state of a node at one moment, as far as the rules need it. Taking it reads nothing from the disk.
+//! The state of a node at one moment, as far as the rules need it. Taking it reads no keys.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
-use drey_core::internal::{CopyStatus, Operation, ReadOp, Reply};
-use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, HistoryInfo, ReadMode};
+use drey_core::archive::is_unfinished;
+use drey_core::internal::{BucketState, CopyStatus, Omission};
+use drey_core::operation::ReadMode;
 use drey_core::placement::SYSTEM_GROUP;
-use drey_core::{Error, GroupId, NodeId};
-use drey_io::calls::Ask;
+use drey_core::{Error, NodeId};
 use drey_io::calls::buckets::join_all;
-use drey_io::calls::quotas;
+use drey_io::calls::states;
 use drey_io::internal::{LogProgress, certificate_end, log_progress};
 use drey_io::metrics::Durations;
 use drey_io::{NodeHandle, NodeStatus, runtime};
 use drey_tls::Holder;
 
 use super::expiries::EndingToken;
-use crate::history;
-use crate::imports::{self, Imports};
 
 /// The number of samples that are kept.
 const SAMPLES_MAX: usize = 61;
@@ -41,11 +38,10 @@ pub(super) struct Sample {
     pub(super) backup: Option<drey_backup::Status>,
     /// Whether the node can serve. Until then, it may not know the settings of its cluster.
     pub(super) is_ready: bool,
-    /// The buckets with a maximum size or a history that this node leads. Only the latest sample has them.
-    pub(super) buckets: Vec<(BucketInfo, Option<HistoryInfo>)>,
-    /// The same for the buckets that are importing.
-    pub(super) imports: Imports,
-    pub(super) policies: quotas::Policies,
+    /// The buckets that this node leads, if they have more than keys. Earlier samples keep only those that evict.
+    pub(super) buckets: Vec<BucketState>,
+    /// What a backup would lack of any bucket.
+    pub(super) omissions: Vec<Omission>,
 }
 
 impl Sample {
@@ -57,12 +53,18 @@ impl Sample {
         let since_1970 = |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         // A frozen disk must not hold up the finding about it.
         let hurried = node.with_timeout(Duration::from_secs(1));
-        let led = led_groups(&status).map(|group| (group, BucketName::DEFAULT)).collect();
-        let imports = imports::of_groups(&hurried, ReadMode::Local, led);
-        let (buckets, imports) = futures_lite::future::zip(growing_buckets(&hurried, &status), imports).await;
-        let buckets = buckets.unwrap_or_default();
-        let bounded = buckets.iter().filter(|(it, _)| it.max_bytes.is_some()).map(|(it, _)| &it.name);
-        let policies = quotas::among(&hurried, ReadMode::Local, bounded).await.unwrap_or_default();
+        let groups = status.groups.iter().map(|(_, group)| group).filter(|group| group.group != SYSTEM_GROUP);
+        // Sent together, the reads of a shard share one view of its store.
+        let reads = groups.clone().map(|group| states::of_group(&hurried, ReadMode::Local, group.group));
+        let mut buckets = Vec::new();
+        let mut omissions = Vec::new();
+        for (found, group) in join_all(reads).await.into_iter().zip(groups) {
+            let found = found.unwrap_or_default();
+            omissions.extend(found.iter().filter(|it| !is_unfinished(&it.info.name)).filter_map(BucketState::omission));
+            if group.leader == Some(status.node) {
+                buckets.extend(found);
+            }
+        }
         Ok(Sample {
             mono_ms: now.mono_ms,
             wall_ms: now.wall_ms,
@@ -77,8 +79,7 @@ impl Sample {
             backup: drey_backup::Status::of(node),
             is_ready: drey_io::internal::readiness(node).cluster,
             buckets,
-            policies,
-            imports: imports.unwrap_or_default(),
+            omissions,
             status,
         })
     }
@@ -86,30 +87,6 @@ impl Sample {
     pub(super) fn log_bytes(&self) -> u64 {
         self.log_writes.iter().map(|shard| shard.bytes).sum()
     }
-}
-
-fn led_groups(status: &NodeStatus) -> impl Iterator<Item = GroupId> {
-    let groups = status.groups.iter().map(|(_, group)| group);
-    let led = groups.filter(|group| group.leader == Some(status.node) && group.group != SYSTEM_GROUP);
-    led.map(|group| group.group)
-}
-
-async fn growing_buckets(
-    node: &NodeHandle,
-    status: &NodeStatus,
-) -> Result<Vec<(BucketInfo, Option<HistoryInfo>)>, Error> {
-    // Sent together, the reads of a shard share one view of its store.
-    let reads = led_groups(status).map(|group| {
-        let read = ReadOp::Growing { bucket: BucketName::DEFAULT };
-        Ask::request(node, Operation::Read(group, ReadMode::Local, read))
-    });
-    let mut buckets = Vec::new();
-    for reply in join_all(reads).await {
-        if let Reply::Buckets(found) = reply? {
-            buckets.extend(found);
-        }
-    }
-    history::describe_all_in(ReadMode::Local, node, buckets).await
 }
 
 /// The samples of the last minute.
@@ -123,9 +100,8 @@ pub(super) struct Samples {
 impl Samples {
     pub(super) fn push(&mut self, sample: Sample) {
         let mut former = std::mem::replace(&mut self.latest, sample);
-        former.buckets = Vec::new();
-        former.imports.clear();
-        former.policies.retain(|_, policy| policy.evicts);
+        former.buckets.retain(|bucket| bucket.policy.as_ref().is_some_and(|policy| policy.evicts));
+        former.omissions = Vec::new();
         former.other_certificates = Default::default();
         former.ending_tokens = Vec::new();
         // The first one replaces the default.

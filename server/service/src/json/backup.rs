@@ -38,6 +38,8 @@ pub struct BackupView<'a> {
     pub verified_ms: Option<u64>,
     /// Why it has failed since.
     pub verification_failure: Option<&'a str>,
+    /// What a restore of the latest state would lack of buckets that are importing.
+    pub omissions: &'a [String],
 }
 
 /// A period that a backup lacks.
@@ -59,6 +61,7 @@ impl<'a> From<&'a BackupStatus> for BackupView<'a> {
             gaps: status.gaps.iter().map(|gap| GapView { from_ms: gap.from_ms, until_ms: gap.until_ms }).collect(),
             age_ms: status.age_ms,
             is_late: status.is_late,
+            omissions: &status.omissions,
             problem: Some(status.problem.as_str()).filter(|problem| !problem.is_empty()),
             interval_ms: status.interval_ms,
             fork: status.fork,

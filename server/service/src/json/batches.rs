@@ -8,8 +8,9 @@ use bytes::Bytes;
 use drey_core::internal::mark_default_ttls;
 use drey_core::limits::BATCH_OPS_MAX;
 use drey_core::name::{Key, KeyRange};
-use drey_core::operation::{BatchOp, Condition, OpResult, Write};
+use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_core::{Error, Version};
+use drey_io::calls::requests::{self, Request};
 use schemars::JsonSchema;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -186,27 +187,43 @@ impl From<Compare> for (Key, Condition) {
     }
 }
 
-impl TryFrom<Batch> for Write {
+#[doc(hidden)]
+impl TryFrom<Batch> for requests::Batch {
     type Error = Error;
 
-    fn try_from(Batch { ops }: Batch) -> Result<Write, Error> {
-        Ok(Write::Batch { ops: operations(ops)? })
+    fn try_from(Batch { ops }: Batch) -> Result<Self, Error> {
+        Ok(Self { ops: operations(ops)? })
     }
 }
 
-impl TryFrom<Txn> for Write {
+#[doc(hidden)]
+impl TryFrom<Txn> for requests::Txn {
     type Error = Error;
 
-    fn try_from(Txn { compare, success, failure, copies_default_ttls, .. }: Txn) -> Result<Write, Error> {
+    fn try_from(Txn { compare, success, failure, copies_default_ttls, .. }: Txn) -> Result<Self, Error> {
         let mut success = operations(success)?;
         if copies_default_ttls {
             mark_default_ttls(&mut success);
         }
-        Ok(Write::Txn {
-            compare: compare.into_iter().map(Into::into).collect(),
-            success,
-            failure: operations(failure)?,
-        })
+        Ok(Self { compare: compare.into_iter().map(Into::into).collect(), success, failure: operations(failure)? })
+    }
+}
+
+#[allow(deprecated, reason = "it is released")]
+impl TryFrom<Batch> for drey_core::operation::Write {
+    type Error = Error;
+
+    fn try_from(json: Batch) -> Result<Self, Error> {
+        Ok(requests::Batch::try_from(json)?.into_operation().into())
+    }
+}
+
+#[allow(deprecated, reason = "it is released")]
+impl TryFrom<Txn> for drey_core::operation::Write {
+    type Error = Error;
+
+    fn try_from(json: Txn) -> Result<Self, Error> {
+        Ok(requests::Txn::try_from(json)?.into_operation().into())
     }
 }
 

@@ -14,6 +14,7 @@ pub mod batches;
 pub mod calls;
 pub mod collections;
 pub mod copies;
+pub(crate) mod facts;
 #[doc(hidden)]
 pub mod findings;
 pub mod former_names;

@@ -1,24 +1,20 @@
 //! The numbers of keys in buckets. The description of a bucket counts only its first keys, so a large one needs
 //! a scan.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
-use drey_core::internal::Policy;
 use drey_core::limits::{BYTES_COUNTED_MAX, KEYS_COUNTED_MAX};
 use drey_core::name::BucketName;
-use drey_core::operation::ReadMode;
-use drey_core::operation::{BucketInfo, HistoryInfo};
+use drey_core::operation::BucketInfo;
 use drey_core::system::Permission;
-use drey_core::wire::format::FORMAT_WITH_FORKS;
-use drey_io::calls::{protection, quotas};
 pub use drey_io::internal::KeyCount;
 use drey_io::internal::recent_count;
 use futures_lite::StreamExt;
 
 use super::scan::{Scan, scan};
-use crate::{Backend, Call, buckets, history};
+use crate::{Backend, Call};
 
 /// How long a call waits for the scans that it has begun.
 const WAIT: Duration = Duration::from_millis(500);
@@ -27,44 +23,6 @@ const WAIT: Duration = Duration::from_millis(500);
 pub async fn exact(call: &Call, bucket: BucketName) -> Result<u64, Error> {
     let pages = scan(call, bucket, Scan { keys_only: true, ..Scan::default() }).await?;
     pages.map(|page| page.map(|(page, _)| page.entries.len() as u64)).try_fold(0, |sum, keys| Ok(sum + keys)).await
-}
-
-/// A bucket with its history.
-pub type Described = (BucketInfo, Option<HistoryInfo>);
-
-/// Lists the buckets whose names have a prefix.
-pub async fn list(call: &Call, prefix: &str) -> Result<Vec<(KeyCount, Described)>, Error> {
-    let listed = buckets::list(call, prefix).await?;
-    let names = listed.iter().map(|bucket| bucket.name.clone());
-    let mut counts: BTreeMap<_, _> = names.zip(of_list(call, &listed, false).await).collect();
-    let described = history::describe_all(call, listed).await?.into_iter();
-    Ok(described.map(|described| (counts.remove(&described.0.name).unwrap_or_default(), described)).collect())
-}
-
-/// Returns the policies of buckets. The caller must have checked that it may see them.
-pub async fn policies<'a>(
-    call: &Call,
-    buckets: impl IntoIterator<Item = &'a BucketName>,
-) -> Result<quotas::Policies, Error> {
-    let Ok(node) = call.backend().node() else { return Ok(quotas::Policies::new()) };
-    quotas::among(node, ReadMode::Linearizable, buckets).await
-}
-
-/// Returns whether the time to live of a key may be a default. A cluster of an earlier format does not record that.
-pub fn had_default_ttl(call: &Call, default_ttl_ms: Option<u64>, policy: Option<&Policy>) -> bool {
-    call.backend().access().format() >= FORMAT_WITH_FORKS
-        && (default_ttl_ms.is_some() || policy.is_some_and(|policy| policy.had_default_ttl))
-}
-
-/// Returns those of these buckets that are protected. The caller must have checked that it may see them.
-pub async fn protected<'a>(
-    call: &Call,
-    buckets: impl IntoIterator<Item = &'a BucketName>,
-) -> Result<BTreeSet<BucketName>, Error> {
-    match call.backend().node() {
-        Ok(node) => protection::among(node, buckets).await,
-        Err(_) => Ok(BTreeSet::new()),
-    }
 }
 
 /// Returns the count of a bucket that was described alone. Those of large buckets may be some minutes old.

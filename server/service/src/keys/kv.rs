@@ -1,13 +1,13 @@
 //! Reads and writes of keys.
 
 use drey_core::Error;
-use drey_core::internal::{Command, Entry, Operation, ReadOp, Reply};
+use drey_core::internal::{Command, Entry, Operation, Reply, Write};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::ReadMode;
-use drey_core::placement::group_of;
+use drey_core::operation::{ReadMode, WriteId};
+use drey_io::calls::requests::{self, Request, routed};
 
-use crate::{Backend, Call, wrong_reply};
+use crate::{Backend, Call};
 
 /// Reads the value of one key. Fails if it has a collection.
 pub async fn get<B: Backend>(
@@ -27,11 +27,7 @@ pub async fn find<B: Backend>(
     bucket: BucketName,
     key: Key,
 ) -> Result<Option<Entry>, Error> {
-    let group = group_of(&bucket, call.groups());
-    match call.ask(Operation::Read(group, mode, ReadOp::Get { bucket, key })).await? {
-        Reply::Entry(entry) => Ok(entry),
-        other => Err(wrong_reply(&other)),
-    }
+    requests::Get { bucket, key }.send(|read| call.ask(routed(call.groups(), mode, read))).await
 }
 
 /// Reads several keys from one view of the bucket. Returns their entries in the same order.
@@ -45,14 +41,20 @@ pub async fn get_many<B: Backend>(
         let count = keys.len();
         return Err(Error::invalid(format!("{count} keys were requested; the maximum is {GET_MANY_KEYS_MAX}")));
     }
-    let group = group_of(&bucket, call.groups());
-    match call.ask(Operation::Read(group, mode, ReadOp::GetMany { bucket, keys })).await? {
-        Reply::Entries(entries) => Ok(entries),
-        other => Err(wrong_reply(&other)),
-    }
+    requests::GetMany { bucket, keys }.send(|read| call.ask(routed(call.groups(), mode, read))).await
 }
 
-/// Makes any write. [`Write`](drey_core::internal::Write) says which reply each one gets.
+/// Makes any write. [`Write`] says which reply each one gets.
 pub fn write<B: Backend>(call: &Call<B>, command: Command) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
     call.ask(Operation::Write(command))
+}
+
+/// Makes a write whose reply has a known type.
+pub fn send<B: Backend, W: Request<Operation = Write>>(
+    call: &Call<B>,
+    bucket: BucketName,
+    id: Option<WriteId>,
+    request: W,
+) -> impl Future<Output = Result<W::Reply, Error>> {
+    request.send(move |request| write(call, Command { bucket, id, write: request }))
 }

@@ -1,6 +1,8 @@
 //! The calls on keys, which work alike for all protocols.
 
 pub mod counts;
+pub mod described;
+pub mod facts;
 pub mod kv;
 pub mod largest;
 pub mod scan;

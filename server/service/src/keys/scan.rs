@@ -9,17 +9,18 @@ use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use drey_core::internal::{Operation, Page, ReadOp, Reply};
+use drey_core::internal::{Operation, Page, ReadOp};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{Moment, ReadMode};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version, ViewId};
+use drey_io::calls::requests::{self, FromReply, Request};
 use drey_io::runtime;
 use futures_lite::Stream;
 
 use crate::budgets::budget::Permit;
 use crate::call::TIMEOUT_DEFAULT_MS;
-use crate::{Backend, Call, wrong_reply};
+use crate::{Backend, Call};
 
 /// The options of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -102,12 +103,9 @@ pub async fn current_version<B: Backend>(
     let group = group_of(&bucket, call.groups());
     // The scan of an empty range reads no entry and keeps no view, so it need not wait for the client's other scans.
     let range = KeyRange { start: Some(key.as_bytes().clone()), end: Some(key.as_bytes().clone()) };
-    let read = ReadOp::Scan { bucket, range, limit: 1, reverse: false, keys_only: true };
+    let scan = requests::Scan { bucket, range, limit: 1, reverse: false, keys_only: true };
     let part = call.new_part(call.left_ms());
-    match part.ask(Operation::Read(group, mode, read)).await? {
-        Reply::Page(page) => Ok(page.version),
-        other => Err(wrong_reply(&other)),
-    }
+    Ok(scan.send(|read| part.ask(Operation::Read(group, mode, read))).await?.version)
 }
 
 async fn start<B: Backend>(call: &Call<B>, group: GroupId, mode: ReadMode, first: ReadOp) -> Result<Pages<B>, Error> {
@@ -157,15 +155,11 @@ impl<B: Backend> Pages<B> {
             if !is_first {
                 part.authorize(&first)?;
             }
-            match part.ask(Operation::Read(group, mode, read)).await? {
-                Reply::Page(page) => {
-                    if is_first && let Some(bucket) = exported_bucket(&first) {
-                        part.audit_export("export", bucket);
-                    }
-                    Ok((page, part))
-                }
-                other => Err(wrong_reply(&other)),
+            let page = Page::from_reply(part.ask(Operation::Read(group, mode, read)).await?)?;
+            if is_first && let Some(bucket) = exported_bucket(&first) {
+                part.audit_export("export", bucket);
             }
+            Ok((page, part))
         }));
     }
 }

@@ -95,13 +95,13 @@ async fn read<B: Backend>(
 ) -> Result<ChangesWithCall<B>, Error> {
     loop {
         let part = call.new_part(left_ms);
-        let Operation::Read(group, mode, ReadOp::Changes(mut read)) = watcher.next_read()? else {
+        let Operation::Read(group, mode, ReadOp::Changes { mut read, .. }) = watcher.next_read()? else {
             unreachable!("a watcher reads changes")
         };
         let needs_memory = read.bytes_max > SMALL_REPLY_BYTES_MAX;
         // A watcher must not hold memory while it waits.
         let skips_wait = needs_memory && std::mem::take(&mut read.waits);
-        let operation = Operation::Read(group, mode, ReadOp::ChangesUpTo(read));
+        let operation = Operation::Read(group, mode, ReadOp::Changes { read, is_bounded: true });
         part.authorize(&operation)?;
         part.catch_up().await?;
         if needs_memory {

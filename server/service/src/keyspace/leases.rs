@@ -7,9 +7,10 @@ use drey_core::Error;
 use drey_core::internal::access::KeySet;
 use drey_core::internal::locks::{Action, GuardedOp, Locking};
 use drey_core::operation::ReadMode::Linearizable;
-use drey_core::operation::keyspace::{Header, KeyspaceRead, KeyspaceWrite, Lease, Outcome, Refusal};
+use drey_core::operation::keyspace::{Header, KeyspaceWrite, Lease, Outcome, Refusal};
 use drey_core::operation::{Transaction, TransactionOp};
 use drey_core::system::Permission;
+use drey_io::calls::requests::{self, LeaseReply, LeasesReply};
 
 use super::{Keyspace, wrong_outcome};
 
@@ -48,9 +49,8 @@ impl Keyspace<'_> {
         for id in ids {
             let mut keys_from = Some(Bytes::new());
             while keys_from.is_some() {
-                let answer =
-                    Keyspace { call: &part, ..self }.read(Linearizable, KeyspaceRead::Lease { id, keys_from }).await?;
-                let (_, Outcome::Lease { keys, next, .. }) = answer else { return Err(wrong_outcome()) };
+                let read = requests::Lease { id, keys_from };
+                let LeaseReply { keys, next, .. } = Keyspace { call: &part, ..self }.read(Linearizable, read).await?;
                 part.require_or(Permission::Write, self.name, "lease", |it| {
                     keys.iter().all(|key| it.write.contains(key))
                 })?;
@@ -79,7 +79,7 @@ impl Keyspace<'_> {
         while let Ok((_, Outcome::Unfinished)) = answer {
             answer = self.write(revoke).await;
             if answer.as_ref().is_err_and(|error| Refusal::of(error) == Some(Refusal::LeaseNotFound)) {
-                answer = self.read(Linearizable, KeyspaceRead::Describe).await;
+                return Ok(self.read(Linearizable, requests::Describe {}).await?.header);
             }
         }
         Ok(answer?.0)
@@ -102,10 +102,10 @@ impl Keyspace<'_> {
 
     /// Describes a lease. If `keys` is given, adds the lease's keys to it.
     pub async fn lease(self, id: u64, mut keys: Option<&mut Vec<Bytes>>) -> Result<(Header, Lease), Error> {
-        let read = |keys_from| KeyspaceRead::Lease { id, keys_from };
+        let read = |keys_from| requests::Lease { id, keys_from };
         let (mut answer, mut bytes) = (self.read(Linearizable, read(keys.is_some().then(Bytes::new))).await?, 0);
         loop {
-            let (header, Outcome::Lease { lease, keys: page, next, .. }) = answer else { return Err(wrong_outcome()) };
+            let LeaseReply { header, lease, keys: page, next } = answer;
             self.call
                 .require_or(Permission::Read, self.name, "lease", |it| page.iter().all(|key| it.read.contains(key)))?;
             bytes += page.iter().map(|key| size_of::<Bytes>() + key.len()).sum::<usize>();
@@ -122,21 +122,19 @@ impl Keyspace<'_> {
 
     /// Returns some leases from an id on, and the id of the next one.
     pub async fn leases_from(self, from: u64) -> Result<(Vec<Lease>, Option<u64>), Error> {
-        match self.read(Linearizable, KeyspaceRead::Leases { from }).await?.1 {
-            Outcome::Leases { leases, next, .. } => Ok((leases, next)),
-            _ => Err(wrong_outcome()),
-        }
+        let reply = self.read(Linearizable, requests::Leases { from }).await?;
+        Ok((reply.leases, reply.next))
     }
 
     /// Returns all leases, in the order of their ids.
     pub async fn leases(self) -> Result<(Header, Vec<Lease>), Error> {
-        let (mut answer, mut all) = (self.read(Linearizable, KeyspaceRead::Leases { from: 0 }).await?, Vec::new());
+        let (mut answer, mut all) = (self.read(Linearizable, requests::Leases { from: 0 }).await?, Vec::new());
         loop {
-            let (header, Outcome::Leases { leases, next, .. }) = answer else { return Err(wrong_outcome()) };
+            let LeasesReply { header, leases, next } = answer;
             all.extend(leases);
             let Some(from) = next else { return Ok((header, all)) };
             self.cover(size_of_val(all.as_slice()))?;
-            answer = self.read_unreserved(Linearizable, KeyspaceRead::Leases { from }, self.call.left_ms()).await?;
+            answer = self.read_unreserved(Linearizable, requests::Leases { from }, self.call.left_ms()).await?;
         }
     }
 }

@@ -18,6 +18,7 @@ use drey_core::system::Permission;
 use drey_core::{Error, GroupId, Version};
 use drey_io::ClientId;
 use drey_io::calls::Ask;
+use drey_io::calls::requests::{self, DescribedReply, FromReply, Request};
 use drey_io::runtime;
 
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
@@ -90,10 +91,9 @@ impl Keyspace<'_> {
 
     /// Describes the keyspace, within `left_ms`.
     pub async fn describe(self, mode: ReadMode, left_ms: u64) -> Result<Description, Error> {
-        match self.read_unreserved(mode, KeyspaceRead::Describe, left_ms).await? {
-            (header, Outcome::Described { first, import, .. }) => Ok(Description { header, first, import }),
-            _ => Err(wrong_outcome()),
-        }
+        let DescribedReply { header, first, import } =
+            self.read_unreserved(mode, requests::Describe {}, left_ms).await?;
+        Ok(Description { header, first, import })
     }
 
     /// Runs a transaction. `mode` applies if it only reads.
@@ -165,20 +165,20 @@ impl Keyspace<'_> {
         outcome(if is_audited { Box::pin(Ask::request(call, operation)).await } else { call.ask(operation).await }?)
     }
 
-    async fn read(self, mode: ReadMode, read: KeyspaceRead) -> Result<(Header, Outcome), Error> {
-        outcome(self.call.ask(self.read_operation(mode, read)).await?)
+    async fn read<R: Request<Operation = KeyspaceRead>>(self, mode: ReadMode, read: R) -> Result<R::Reply, Error> {
+        read.send(|read| self.call.ask(self.read_operation(mode, read))).await
     }
 
     /// Makes a read whose reply is small, or has its memory already.
-    async fn read_unreserved(
+    pub(crate) async fn read_unreserved<R: Request<Operation = KeyspaceRead>>(
         self,
         mode: ReadMode,
-        read: KeyspaceRead,
+        read: R,
         left_ms: u64,
-    ) -> Result<(Header, Outcome), Error> {
-        let operation = self.read_operation(mode, read);
+    ) -> Result<R::Reply, Error> {
+        let operation = self.read_operation(mode, read.into_operation());
         self.call.authorize(&operation)?;
-        outcome(self.call.backend().request(self.call.client().id(), operation, left_ms).await?)
+        R::Reply::from_reply(self.call.backend().request(self.call.client().id(), operation, left_ms).await?)
     }
 
     /// Makes a write. The first one creates the keyspace.

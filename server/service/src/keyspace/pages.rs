@@ -1,6 +1,6 @@
 //! Assembles the results of queries from pages, because etcd's API returns a range in one message.
 
-use drey_core::operation::keyspace::{Found, Header, KeyspaceRead, Outcome, Query};
+use drey_core::operation::keyspace::{Found, Header, Query};
 use drey_core::operation::{Branch, ReadMode, Transaction, TransactionOp, TransactionResult};
 use drey_core::{Error, Version};
 
@@ -55,10 +55,7 @@ struct Range<'a> {
 impl Keyspace<'_> {
     /// Reads one page of a query.
     pub async fn page(self, mode: ReadMode, query: Query) -> Result<(Header, Found), Error> {
-        match self.read(mode, KeyspaceRead::Query(query)).await? {
-            (header, Outcome::Found(found)) => Ok((header, found)),
-            _ => Err(wrong_outcome()),
-        }
+        self.read(mode, query).await
     }
 
     /// Reads the whole result of a query.
@@ -79,10 +76,9 @@ impl Keyspace<'_> {
         mode: ReadMode,
         transaction: Transaction,
     ) -> Result<(Header, Branch), Error> {
-        let read = || KeyspaceRead::Transaction(transaction.clone());
-        let mut first = self.read(mode, read()).await?;
+        let mut first = self.read(mode, transaction.clone()).await?;
         for _ in 0..ATTEMPTS_MAX {
-            let (header, Outcome::Branch(mut branch)) = first else { return Err(wrong_outcome()) };
+            let (header, mut branch) = first;
             let mut assembly = Assembly { keyspace: self, mode, version: header.version, bytes: 0 };
             match assembly.complete_branch(&transaction, &mut branch).await {
                 Ok(()) => return Ok((header, branch)),
@@ -95,7 +91,7 @@ impl Keyspace<'_> {
                     self.call.reply.set(Some(reserved));
                 }
             }
-            first = self.read_unreserved(mode, read(), self.call.left_ms()).await?;
+            first = self.read_unreserved(mode, transaction.clone(), self.call.left_ms()).await?;
         }
         Err(Error::Overloaded("the range cannot be read at once: use a limit".to_owned()))
     }
@@ -158,12 +154,11 @@ impl Assembly<'_> {
         let next = ranges.iter().filter_map(|range| range.query.after(range.found, self.version));
         let next = Transaction::new(Vec::new(), next.map(TransactionOp::Query).collect(), Vec::new());
         let is_current = |range: &Range| range.query.read.at.is_none();
-        let page =
-            match keyspace.read_unreserved(self.mode, KeyspaceRead::Transaction(next), keyspace.call.left_ms()).await {
-                Ok((_, Outcome::Branch(page))) => page,
-                Err(Error::Compacted(_)) if ranges.iter().any(is_current) => return Err(Interruption::Overtaken),
-                other => return Err(other.err().unwrap_or_else(wrong_outcome).into()),
-            };
+        let page = match keyspace.read_unreserved(self.mode, next, keyspace.call.left_ms()).await {
+            Ok((_, page)) => page,
+            Err(Error::Compacted(_)) if ranges.iter().any(is_current) => return Err(Interruption::Overtaken),
+            Err(error) => return Err(error.into()),
+        };
         for (range, result) in ranges.iter_mut().zip(page.results) {
             let TransactionResult::Found(part) = result else { return Err(wrong_outcome().into()) };
             let joined_bytes = range.bytes + part.size();

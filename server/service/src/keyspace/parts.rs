@@ -1,10 +1,10 @@
 //! Reads the result of a query in parts, for a stream that holds only one of them at a time.
 
 use drey_core::Error;
-use drey_core::operation::keyspace::{Found, Header, KeyspaceRead, Outcome, Query};
+use drey_core::operation::keyspace::{Found, Header, Query};
 use drey_core::operation::{KeyValue, ReadMode};
 
-use super::{Keyspace, wrong_outcome};
+use super::Keyspace;
 use crate::budgets::in_transit::Reserved;
 
 /// The position of a reader in the result of a query that neither sorts nor filters.
@@ -100,9 +100,6 @@ impl RangeParts {
 
     /// Reads without waiting for memory. Streams that waited while they held a page could wait for each other.
     async fn read_beside_page(&self, keyspace: Keyspace<'_>, query: Query) -> Result<Found, Error> {
-        match keyspace.read_unreserved(self.mode, KeyspaceRead::Query(query), keyspace.call.left_ms()).await?.1 {
-            Outcome::Found(found) => Ok(found),
-            _ => Err(wrong_outcome()),
-        }
+        Ok(keyspace.read_unreserved(self.mode, query, keyspace.call.left_ms()).await?.1)
     }
 }

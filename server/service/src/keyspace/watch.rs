@@ -1,7 +1,7 @@
 //! The position of a keyspace's watcher. Nothing is queued for it: it reads when its client is ready.
 
 use std::pin::pin;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
 use drey_core::internal::{Operation, Reply};
 use drey_core::name::{BucketName, KeyRange};
@@ -22,8 +22,6 @@ use crate::{Backend, Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
 const LARGE_BYTES: usize = 512 << 10;
 /// The largest reply that the storage thread makes. Writes wait meanwhile.
 const FROM_MEMORY_BYTES_MAX: usize = 4 << 20;
-
-static WATCHERS: AtomicU64 = AtomicU64::new(0);
 
 /// A watcher of a range.
 pub struct Watcher {
@@ -67,7 +65,8 @@ impl Keyspace<'_> {
         let (permit, range) = crate::keys::watch::begin(self.call, &range, places)?;
         let mut read = EventsRead::default();
         (read.range, read.from, read.with_previous) = (range, from.max(FIRST_VERSION), with_previous);
-        (read.watcher, read.bytes_max) = (WATCHERS.fetch_add(1, Relaxed), SMALL_REPLY_BYTES_MAX);
+        read.watcher = self.call.client().budgets().next_watcher.fetch_add(1, Relaxed);
+        read.bytes_max = SMALL_REPLY_BYTES_MAX;
         Ok(Watcher {
             _permit: permit,
             watching: self.call.backend().metrics().watch(),

@@ -6,7 +6,7 @@ use std::cell::Cell;
 use std::collections::HashMap;
 use std::hash::Hash;
 use std::net::IpAddr;
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drey_client::proto::{BusyClient, BusyKey};
 use drey_io::runtime;
@@ -134,38 +134,49 @@ impl<K: Clone + Eq + Hash> Counts<K> {
     }
 }
 
-/// By bucket and key.
-static KEYS: LazyLock<Mutex<Counts<(String, String)>>> = LazyLock::new(Counts::new);
-static CLIENTS: LazyLock<Mutex<Counts<ClientKey>>> = LazyLock::new(Counts::new);
+/// The busiest keys and clients of a node.
+pub(super) struct Busiest {
+    /// The calls by bucket and key.
+    keys: Mutex<Counts<(String, String)>>,
+    clients: Mutex<Counts<ClientKey>>,
+}
+
+impl Default for Busiest {
+    fn default() -> Busiest {
+        Busiest { keys: Counts::new(), clients: Counts::new() }
+    }
+}
 
 fn locked<K>(counts: &Mutex<Counts<K>>) -> MutexGuard<'_, Counts<K>> {
     counts.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Counts a sample. An empty key is none.
-pub(super) fn count(client: ClientKey, key: String, calls: u64) {
-    let now_ms = runtime::now().mono_ms;
-    if !key.is_empty() {
-        locked(&KEYS).add_if_repeated((client.bucket.clone(), key), calls, now_ms);
+impl Busiest {
+    /// Counts a sample. An empty key is none.
+    pub(super) fn count(&self, client: ClientKey, key: String, calls: u64) {
+        let now_ms = runtime::now().mono_ms;
+        if !key.is_empty() {
+            locked(&self.keys).add_if_repeated((client.bucket.clone(), key), calls, now_ms);
+        }
+        locked(&self.clients).add(client, calls, now_ms);
     }
-    locked(&CLIENTS).add(client, calls, now_ms);
-}
 
-pub(super) fn keys() -> impl Iterator<Item = BusyKey> {
-    let rates = locked(&KEYS).rates(runtime::now().mono_ms);
-    rates.map(|((bucket, key), calls_per_second)| BusyKey { bucket, key, calls_per_second })
-}
+    pub(super) fn keys(&self) -> impl Iterator<Item = BusyKey> {
+        let rates = locked(&self.keys).rates(runtime::now().mono_ms);
+        rates.map(|((bucket, key), calls_per_second)| BusyKey { bucket, key, calls_per_second })
+    }
 
-pub(super) fn clients() -> impl Iterator<Item = BusyClient> {
-    let rates = locked(&CLIENTS).rates(runtime::now().mono_ms);
-    rates.map(|(ClientKey { host, name, identity, protocol, bucket }, calls_per_second)| BusyClient {
-        host: host.to_string(),
-        name,
-        identity,
-        protocol: protocol.to_owned(),
-        bucket,
-        calls_per_second,
-    })
+    pub(super) fn clients(&self) -> impl Iterator<Item = BusyClient> {
+        let rates = locked(&self.clients).rates(runtime::now().mono_ms);
+        rates.map(|(ClientKey { host, name, identity, protocol, bucket }, calls_per_second)| BusyClient {
+            host: host.to_string(),
+            name,
+            identity,
+            protocol: protocol.to_owned(),
+            bucket,
+            calls_per_second,
+        })
+    }
 }
 
 #[cfg(test)]

@@ -10,7 +10,8 @@ use drey_core::placement::{group_of, shard_of};
 use drey_core::printable::printable;
 use drey_io::runtime;
 
-use super::{CALLS_ARE_WATCHED, Subject, busiest, for_each_watcher, monitor, slowest};
+use super::records::Records;
+use super::{CALLS_ARE_WATCHED, Subject, busiest, for_each_watcher, slowest};
 use crate::{Backend, Call};
 
 /// The most characters of a key that are shown.
@@ -82,9 +83,10 @@ impl<B: Backend> Call<B> {
     pub(super) fn record(&self, ended: &Ended<'_>) {
         // The tenants of a bucket see its records, so only `drey tail` shows the refused call of a stranger.
         let is_stranger = |bucket: &BucketName| !self.caller().uses(&self.backend().access(), bucket.as_str());
+        let Some(records) = self.records() else { return };
         let drawn = busiest::draw(ended.commands.count());
         let is_slow = ended.took >= slowest::SLOW_CALL && !ended.waits();
-        if drawn.is_none() && !is_slow && !monitor::is_wanted() && !CALLS_ARE_WATCHED.load(Ordering::Relaxed) {
+        if drawn.is_none() && !is_slow && !records.monitor.is_wanted() && !CALLS_ARE_WATCHED.load(Ordering::Relaxed) {
             return;
         }
         let is_shown_to_tenants = !ended.bucket().is_some_and(is_stranger);
@@ -97,13 +99,15 @@ impl<B: Backend> Call<B> {
                 protocol: self.protocol.name(),
                 bucket: ended.bucket_name().to_owned(),
             };
-            busiest::count(client, printable_key(ended.key(drawn.place)), drawn.calls);
+            records.busiest.count(client, printable_key(ended.key(drawn.place)), drawn.calls);
         }
         if is_slow && is_shown_to_tenants {
-            slowest::offer(ended.took, || ServedCall { sync_us: self.sync_us(ended), ..self.describe(ended, 0) });
+            records
+                .slowest
+                .offer(ended.took, || ServedCall { sync_us: self.sync_us(ended), ..self.describe(ended, 0) });
         }
-        if monitor::is_wanted() && is_shown_to_tenants {
-            monitor::add((0..count).map(|place| self.describe(ended, place)));
+        if records.monitor.is_wanted() && is_shown_to_tenants {
+            records.monitor.add((0..count).map(|place| self.describe(ended, place)));
         }
         if CALLS_ARE_WATCHED.load(Ordering::Relaxed) {
             let at_ms = runtime::now().wall_ms;
@@ -113,6 +117,12 @@ impl<B: Backend> Call<B> {
                 }
             });
         }
+    }
+
+    /// Returns the records of the node. The budgets of its clients remember them, because each call needs them.
+    fn records(&self) -> Option<&Records> {
+        let node = self.backend().node().ok()?;
+        Some(self.client().budgets().records.get_or_init(|| Records::of(node)))
     }
 
     fn describe(&self, ended: &Ended<'_>, place: usize) -> ServedCall {

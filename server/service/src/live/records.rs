@@ -2,6 +2,7 @@
 //! see them.
 
 use std::cmp::Reverse;
+use std::sync::Arc;
 use std::time::Duration;
 
 use drey_client::proto::{BusyClient, BusyKey, CallsRequest, CallsResponse};
@@ -10,12 +11,15 @@ use drey_core::Error;
 use drey_core::internal::sorted::{IndirectSort, SortedMap};
 use drey_core::system::{Grant, Permission};
 use drey_io::calls::buckets::join_all;
-use drey_io::runtime;
+use drey_io::internal::state_of;
+use drey_io::{NodeHandle, runtime};
 use futures_lite::future;
 
+use super::busiest::Busiest;
 pub use super::calls::{Commands, printable_key};
+use super::monitor::Monitor;
 pub use super::slowest::SLOW_CALL;
-use super::{busiest, monitor, slowest};
+use super::slowest::{self, SlowCalls};
 use crate::{Backend, Call};
 
 const LIMIT_DEFAULT: usize = 10;
@@ -25,6 +29,27 @@ pub const LIMIT_MAX: usize = 128;
 const NAMES_MAX: usize = 1_024;
 /// The time limit for the answer of a member.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// What a node keeps of the calls that it has served.
+#[derive(Default)]
+pub struct Records {
+    pub(super) slowest: SlowCalls,
+    pub(super) busiest: Busiest,
+    pub(super) monitor: Monitor,
+}
+
+impl std::fmt::Debug for Records {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Records").finish_non_exhaustive()
+    }
+}
+
+impl Records {
+    /// Returns the records of a node.
+    pub fn of(node: &NodeHandle) -> Arc<Records> {
+        state_of(node)
+    }
+}
 
 /// The buckets whose calls somebody sees: their names, each of which can end with `*`. Only `*` itself covers the
 /// calls without a bucket.
@@ -59,19 +84,19 @@ impl Visible {
     }
 
     /// Returns this node's slow calls, in no order.
-    pub fn slow_calls(&self) -> Vec<SlowCall> {
-        slowest::calls(|bucket| self.has(bucket))
+    pub fn slow_calls(&self, records: &Records) -> Vec<SlowCall> {
+        records.slowest.calls(|bucket| self.has(bucket))
     }
 
     /// Forgets them.
-    pub fn forget_slow_calls(&self) {
-        slowest::forget(|bucket| self.has(bucket));
+    pub fn forget_slow_calls(&self, records: &Records) {
+        records.slowest.forget(|bucket| self.has(bucket));
     }
 
     /// Returns this node's calls from a number on, and the number for the next question. That must follow within a
     /// few seconds. The first question has no number.
-    pub fn calls_since(&self, from: Option<u64>) -> (Vec<SlowCall>, u64) {
-        monitor::since(from, |bucket| self.has(bucket))
+    pub fn calls_since(&self, records: &Records, from: Option<u64>) -> (Vec<SlowCall>, u64) {
+        records.monitor.since(from, |bucket| self.has(bucket))
     }
 }
 
@@ -108,10 +133,15 @@ async fn of_member(call: &Call, member: &str, wanted: &Visible) -> Result<CallsR
     let node = call.backend().node()?;
     let members = drey_io::internal::members(node);
     let name = members.get(node.node_id()).map_or("", |own| &own.name);
+    let records = Records::of(node);
     let own = CallsResponse {
-        slowest: wanted.slow_calls().into_iter().map(|slow| SlowCall { member: name.to_owned(), ..slow }).collect(),
-        keys: busiest::keys().filter(|key| wanted.has(&key.bucket)).collect(),
-        clients: busiest::clients().filter(|client| wanted.has(&client.bucket)).collect(),
+        slowest: wanted
+            .slow_calls(&records)
+            .into_iter()
+            .map(|slow| SlowCall { member: name.to_owned(), ..slow })
+            .collect(),
+        keys: records.busiest.keys().filter(|key| wanted.has(&key.bucket)).collect(),
+        clients: records.busiest.clients().filter(|client| wanted.has(&client.bucket)).collect(),
         missing: Vec::new(),
     };
     Ok(ranked(own, LIMIT_MAX))

@@ -14,14 +14,17 @@ pub const SLOW_CALL: Duration = Duration::from_millis(10);
 const MINUTES: u64 = 60;
 const CALLS_PER_MINUTE: usize = 32;
 
-static SLOWEST: Mutex<Slowest> = Mutex::new(Slowest { minutes: VecDeque::new(), count: 0 });
+/// The slowest calls of a node.
+#[derive(Debug, Default)]
+pub(super) struct SlowCalls {
+    slowest: Mutex<Slowest>,
+    /// The minute that is full. On an overloaded node all calls are slow, and most must not take the lock.
+    full_minute: AtomicU64,
+    /// The duration that a call must exceed in that minute.
+    threshold_us: AtomicU64,
+}
 
-/// The minute that is full, and the duration that a call must exceed in it. On an overloaded node all calls are
-/// slow, and most must not take the lock.
-static FULL_MINUTE: AtomicU64 = AtomicU64::new(u64::MAX);
-static THRESHOLD_US: AtomicU64 = AtomicU64::new(0);
-
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct Slowest {
     /// The oldest first. The calls of each are sorted, the slowest first.
     minutes: VecDeque<(u64, Vec<SlowCall>)>,
@@ -52,40 +55,42 @@ impl Slowest {
     }
 }
 
-fn locked() -> MutexGuard<'static, Slowest> {
-    SLOWEST.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Keeps a call if it is among the slowest of this minute.
-pub(super) fn offer(took: Duration, describe: impl FnOnce() -> ServedCall) {
-    let now = runtime::now();
-    let minute = now.mono_ms / 60_000;
-    if FULL_MINUTE.load(Relaxed) == minute && took.as_micros() as u64 <= THRESHOLD_US.load(Relaxed) {
-        return;
+impl SlowCalls {
+    fn locked(&self) -> MutexGuard<'_, Slowest> {
+        self.slowest.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    let call = describe();
-    let mut slowest = locked();
-    if let Some(threshold_us) = slowest.add(minute, now.wall_ms, call) {
-        THRESHOLD_US.store(threshold_us, Relaxed);
-        FULL_MINUTE.store(minute, Relaxed);
-    }
-}
 
-/// Returns the calls whose buckets pass a test, in no order.
-pub(super) fn calls(is_wanted: impl Fn(&str) -> bool) -> Vec<SlowCall> {
-    let mut slowest = locked();
-    slowest.forget_before(runtime::now().mono_ms / 60_000);
-    let all = slowest.minutes.iter().flat_map(|(_, calls)| calls);
-    all.filter(|slow| slow.call.as_ref().is_some_and(|call| is_wanted(&call.bucket))).cloned().collect()
-}
-
-/// Forgets the calls whose buckets pass a test.
-pub(super) fn forget(is_wanted: impl Fn(&str) -> bool) {
-    let mut slowest = locked();
-    for (_, calls) in &mut slowest.minutes {
-        calls.retain(|slow| !slow.call.as_ref().is_some_and(|call| is_wanted(&call.bucket)));
+    /// Keeps a call if it is among the slowest of this minute.
+    pub(super) fn offer(&self, took: Duration, describe: impl FnOnce() -> ServedCall) {
+        let now = runtime::now();
+        let minute = now.mono_ms / 60_000;
+        if self.full_minute.load(Relaxed) == minute && took.as_micros() as u64 <= self.threshold_us.load(Relaxed) {
+            return;
+        }
+        let call = describe();
+        let mut slowest = self.locked();
+        if let Some(threshold_us) = slowest.add(minute, now.wall_ms, call) {
+            self.threshold_us.store(threshold_us, Relaxed);
+            self.full_minute.store(minute, Relaxed);
+        }
     }
-    FULL_MINUTE.store(u64::MAX, Relaxed);
+
+    /// Returns the calls whose buckets pass a test, in no order.
+    pub(super) fn calls(&self, is_wanted: impl Fn(&str) -> bool) -> Vec<SlowCall> {
+        let mut slowest = self.locked();
+        slowest.forget_before(runtime::now().mono_ms / 60_000);
+        let all = slowest.minutes.iter().flat_map(|(_, calls)| calls);
+        all.filter(|slow| slow.call.as_ref().is_some_and(|call| is_wanted(&call.bucket))).cloned().collect()
+    }
+
+    /// Forgets the calls whose buckets pass a test.
+    pub(super) fn forget(&self, is_wanted: impl Fn(&str) -> bool) {
+        let mut slowest = self.locked();
+        for (_, calls) in &mut slowest.minutes {
+            calls.retain(|slow| !slow.call.as_ref().is_some_and(|call| is_wanted(&call.bucket)));
+        }
+        self.full_minute.store(u64::MAX, Relaxed);
+    }
 }
 
 #[cfg(test)]

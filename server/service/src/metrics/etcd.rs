@@ -5,8 +5,8 @@
 
 use std::fmt;
 
+use drey_core::internal::WRITE_NAMES;
 use drey_core::name::BucketName;
-use drey_core::operation::Write;
 use drey_core::placement::group_of;
 use prometheus_client::registry::Unit;
 use tonic::Code;
@@ -45,7 +45,7 @@ impl Snapshot {
             None,
             changes,
         )?;
-        let has_failed = |operation, code| Write::NAMES.contains(operation) && FAILED_PROPOSAL_CODES.contains(code);
+        let has_failed = |operation, code| WRITE_NAMES.contains(operation) && FAILED_PROPOSAL_CODES.contains(code);
         let failed = measured.requests.iter().filter(|request| has_failed(&request.operation, &request.code));
         let help = "Writes that found no leader, or were not committed in time.";
         out.counter("etcd_server_proposals_failed", help, None, failed.map(|request| request.count).sum::<u64>() as f64)

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use drey_client::proto::{self, StatusRequest, StatusResponse};
 use drey_core::internal::CopyStatus;
+use drey_core::name::BucketName;
 use drey_core::operation::{GroupStatus, LimitStatus, ScrubStatus};
 use drey_core::system::Member;
 use drey_core::{DiskSpace, DiskSpaceLevel, Error, NodeId, ShardId};
@@ -61,7 +62,7 @@ async fn of_this_node(call: &Call) -> Result<StatusResponse, Error> {
         cluster: node.founding_id(),
         unique_id: Some(node.cluster_id().unwrap_or_default()),
         copies: node.copies().iter().map(|status| copy(status, node.node_id())).collect(),
-        backup: drey_backup::Status::of(node).map(backup),
+        backup: drey_backup::Status::of(node).map(|status| backup(status, omissions(call, node))),
         findings: findings::current(node),
         ..status
     })
@@ -175,9 +176,17 @@ fn copy(copy: &CopyStatus, own: NodeId) -> proto::CopyStatus {
     }
 }
 
-fn backup(status: drey_backup::Status) -> proto::BackupStatus {
+/// Returns what the backup lacks of the buckets that the caller may see.
+fn omissions(call: &Call, node: &drey_io::NodeHandle) -> Vec<String> {
+    let rules = call.backend().access();
+    let may_see = |bucket: &BucketName| rules.is_open() || call.caller().may_see(&rules, bucket.as_str());
+    findings::omissions(node).iter().filter(|it| may_see(&it.bucket)).map(ToString::to_string).collect()
+}
+
+fn backup(status: drey_backup::Status, omissions: Vec<String>) -> proto::BackupStatus {
     let gap = |gap: &drey_backup::Span| proto::BackupGap { from_ms: gap.from_ms, until_ms: gap.until_ms };
     proto::BackupStatus {
+        omissions,
         place: status.setting.place,
         keep_ms: status.setting.keep_ms,
         encrypt_to: status.setting.recipients,

@@ -213,6 +213,7 @@ fn descriptions() -> Vec<Input> {
     let widget = format!(r#"{{"apiVersion":"v1","kind":"Widget","metadata":{{"name":"w"}},"spec":{fields}}}"#);
     vec![
         types(100).input("large values"),
+        to("GET /v1/buckets/{bucket}/facts").query("key=large/0").input("a large value"),
         types(BATCH_OPS_MAX).input("many keys").refused("maximum"),
         to("PUT /v1/buckets/{bucket}/keys/{key}").name("widget").body(widget).input("an object"),
         object().query("key=widget").input("many fields with long paths"),

@@ -193,10 +193,10 @@ impl Process {
         let mut request = internal::Request::from(request);
         // The watchers of a real node use this read, which has no released form. No reply is too large for these.
         if let internal::Operation::Read(_, _, op) = &mut request.operation
-            && let internal::ReadOp::Changes(read) = op
+            && let internal::ReadOp::Changes { read, is_bounded } = op
             && read.bytes_max == REPLY_BYTES_MAX
         {
-            *op = internal::ReadOp::ChangesUpTo(read.clone());
+            *is_bounded = true;
         }
         running.inbox.add_request(id, request).inspect(|()| self.tasks.waiting_writes.extend(waiting))
     }

@@ -86,6 +86,7 @@ pub(super) fn worst_entries() -> Vec<Vec<Command>> {
         with_id(|number| WriteId::in_session(number, 1, 1).keyed()),
         vec![in_keyspace([TransactionOp::Transaction(transaction(keys().map(set)))])],
         vec![guarded(Action::SetFlags(1))],
+        vec![of_keyspace("yielding", KeyspaceWrite::CreateYielding { created_ms: 1, keep_ms: TTL_MS })],
         vec![
             of_keyspace("keyspace", KeyspaceWrite::GrantSession { session, ttl_ms: TTL_MS }),
             put(Locking::Release),
@@ -125,18 +126,6 @@ pub(super) fn worst_entries() -> Vec<Vec<Command>> {
         ],
     ]);
     entries
-}
-
-/// Does not compile unless the patterns name all kinds, and fails unless each has a value.
-macro_rules! assert_all_kinds {
-    ($values:expr, $($kind:pat),+ $(,)?) => {
-        for value in &$values {
-            match value {
-                $($kind)|+ => {}
-            }
-        }
-        $(assert!($values.iter().any(|value| matches!(value, $kind)), "no entry has {}", stringify!($kind));)+
-    };
 }
 
 #[test]
@@ -195,6 +184,7 @@ fn the_worst_entries_have_every_kind_of_write() {
         assert_all_kinds!(
             of_keyspaces,
             Create { .. },
+            CreateYielding { .. },
             Compact { .. },
             Import { .. },
             Transaction { .. },

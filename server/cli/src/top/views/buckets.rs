@@ -4,6 +4,7 @@ use drey_client::proto::Bucket;
 use drey_service::text::duration::format as format_duration;
 use drey_service::text::numbers::{format_bytes, format_count};
 
+use crate::output::printable;
 use crate::top::table::{Cell, Column, Row, Table};
 use crate::top::theme::QUIET;
 
@@ -14,6 +15,7 @@ const COLUMNS: &[Column] = &[
     Column::number("LIMIT", 10, 2),
     Column::number("DEFAULT TTL", 11, 2),
     Column::number("GROUP", 5, 1),
+    Column::text("IMPORTING FROM", 14, 1),
 ];
 
 pub(super) fn table(buckets: &Option<Vec<Bucket>>) -> Table {
@@ -32,6 +34,10 @@ pub(super) fn table(buckets: &Option<Vec<Bucket>>) -> Table {
                 or_none(bucket.max_bytes.map(format_bytes), bucket.max_bytes),
                 or_none(bucket.default_ttl_ms.map(format_duration), bucket.default_ttl_ms),
                 Cell::number(bucket.group.to_string(), bucket.group.into()),
+                bucket.importing.as_ref().map_or(Cell::text("–").style(QUIET), |import| {
+                    let state = if import.is_abandoned { " (abandoned)" } else { "" };
+                    Cell::text(format!("{}{state}", printable(import.source.as_bytes())))
+                }),
             ],
         )
     };

@@ -1,13 +1,12 @@
 //! The table of a bucket's keys, and the view of one value.
 
-use drey_client::proto::Entry;
 use drey_service::text::duration::format as format_duration;
 use drey_service::text::numbers::format_bytes;
 use ratatui_core::text::{Line, Span};
 
 use crate::keys::collection::describe;
 use crate::output::printable;
-use crate::top::queries::{KeyLine, Keys};
+use crate::top::queries::{KeyLine, Keys, OpenedKey};
 use crate::top::table::{Cell, Column, Row, Table};
 use crate::top::theme::QUIET;
 use crate::top::value::{self, ValueFormat};
@@ -49,11 +48,11 @@ fn preview(value: &[u8]) -> String {
 }
 
 /// Returns a line about the key, and the lines of its value.
-pub(super) fn value(entry: Option<&Option<Entry>>, format: Option<ValueFormat>, width: u16) -> Vec<Line<'static>> {
-    let entry = match entry {
+pub(super) fn value(key: Option<&Option<OpenedKey>>, format: Option<ValueFormat>, width: u16) -> Vec<Line<'static>> {
+    let OpenedKey { entry, facts: others } = match key {
         None => return vec![Line::styled("Loading the value.", QUIET)],
         Some(None) => return vec![Line::styled("This key does not exist any more.", QUIET)],
-        Some(Some(entry)) => entry,
+        Some(Some(key)) => key,
     };
     let format = format.unwrap_or_else(|| ValueFormat::detect(&entry.value));
     let expires =
@@ -61,5 +60,7 @@ pub(super) fn value(entry: Option<&Option<Entry>>, format: Option<ValueFormat>, 
     let size = entry.collection.as_ref().map_or_else(|| format_bytes(entry.value.len() as u64), describe);
     let facts = format!("{size}   version {}   {expires}   shown as {} (v)", entry.version, format.name());
     let lines = value::lines(&entry.value, format, width.into()).into_iter().map(|line| Line::from(Span::raw(line)));
-    [Line::styled(facts, QUIET), Line::default()].into_iter().chain(lines).collect()
+    let others = others.iter().flat_map(|text| value::lines(text.as_bytes(), ValueFormat::Text, width.into()));
+    let head = [facts].into_iter().chain(others).map(|line| Line::styled(line, QUIET));
+    head.chain([Line::default()]).chain(lines).collect()
 }

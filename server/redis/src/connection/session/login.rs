@@ -3,7 +3,7 @@
 //! Clients send a Sentinel no password, unless they were given a second one. So a *guest* may ask for
 //! the addresses of nodes, and listen for their changes.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use drey_core::Error;
@@ -28,14 +28,12 @@ const GUEST_NAME_BYTES_MAX: usize = 64;
 /// How many requests of a pipeline are checked in one step.
 const CHECKED_AHEAD_MAX: usize = 256;
 
-static GUESTS: AtomicUsize = AtomicUsize::new(0);
-
 /// A connection's place among the guests. It lets the connection stay open without a login.
-pub(super) struct Guest(());
+pub(super) struct Guest(std::sync::Arc<NodeState>);
 
 impl Drop for Guest {
     fn drop(&mut self) {
-        GUESTS.fetch_sub(1, Relaxed);
+        self.0.guests.fetch_sub(1, Relaxed);
     }
 }
 
@@ -115,10 +113,13 @@ impl Session {
     /// Keeps the connection open if there is room. Otherwise, it ends like any other without a login.
     fn keep_as_guest(&mut self, call: &Call) {
         let max = call.backend().node().map_or(0, drey_io::internal::client_connections_max) / CONNECTIONS_PER_GUEST;
-        if self.guest.is_none()
-            && GUESTS.fetch_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1)).is_ok()
-        {
-            self.guest = Some(Guest(()));
+        if self.guest.is_some() {
+            return;
+        }
+        let shared = NodeState::of(call.backend());
+        let place = shared.guests.fetch_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1));
+        if place.is_ok() {
+            self.guest = Some(Guest(shared));
             call.caller().set_guest(true);
         }
     }

@@ -17,8 +17,8 @@ use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
 use drey_io::mailbox::Reply;
 use drey_io::runtime;
-use drey_service::Call;
 use drey_service::internal::kv;
+use drey_service::{Backend, Call};
 use std::sync::Arc;
 
 use crate::commands::describe::describe;
@@ -464,12 +464,8 @@ impl Session {
                     call.require(Permission::Write, &bucket, "flushall")?;
                 }
                 let buckets: Vec<_> = numbered.clone().chain([self.bucket.clone()]).collect();
-                if let Some(protected) = drey_service::internal::counts::protected(call, &buckets).await?.first() {
-                    return Err(drey_core::Error::protected(protected).into());
-                }
-                if let Some((bucket, info)) = drey_service::internal::imports::among(call, &buckets).await?.pop_first()
-                {
-                    return Err(info.import.refusal(&bucket).into());
+                if let Ok(node) = call.backend().node() {
+                    drey_io::calls::states::require_replaceable(node, &buckets).await?;
                 }
                 for bucket in numbered {
                     keyspace::flush(call, &bucket).await?;

@@ -13,7 +13,7 @@ const FIRST =
 export function tokenTable(tokens) {
   const none = "There are no tokens: everybody whom the nodes serve may use all buckets.";
   if (!tokens.length) return h("p", { class: "empty" }, none);
-  const row = ({ name, admin, grants, roles, certificate, expires_ms, disabled }) =>
+  const row = ({ name, admin, grants, roles, commands, certificate, expires_ms, disabled }) =>
     h(
       "tr",
       { "data-key": name },
@@ -26,6 +26,7 @@ export function tokenTable(tokens) {
           : grants.length + roles.length
             ? [...grants, ...roles.map((role) => `role ${role}`)].map((it, at) => [at > 0 && ", ", h("code", {}, it)])
             : "see the state of the cluster",
+        commands?.length > 0 && [", only the commands ", h("code", {}, commands.join(" "))],
       ),
       h("td", { class: "optional" }, disabled ? "disabled" : expires_ms ? moment(expires_ms) : "never"),
       h("td", { class: "actions" }, h("button", { class: "small", onclick: () => revoke(name) }, "Revoke")),

@@ -96,8 +96,13 @@ export function showBucket(main, signal, bucket, query) {
       h("button", { onclick: () => findDeleted(bucket, go) }, "Recover keys"),
       mayWrite && h("button", { onclick: revertAll }, "Revert"),
     );
+  const importState = h("div");
+  const showDescription = (described) => {
+    showHistoryTools(described);
+    render(importState, described.importing && importWarning(described.importing));
+  };
   // The tree reports a bucket that cannot be read.
-  get(`v1/buckets/${encodeURIComponent(bucket)}`, { signal }).then(showHistoryTools, () => {});
+  get(`v1/buckets/${encodeURIComponent(bucket)}`, { signal }).then(showDescription, () => {});
   const tools = [
     historyTools,
     mayWrite && h("button", { onclick: create }, "New key"),
@@ -112,7 +117,7 @@ export function showBucket(main, signal, bucket, query) {
     h("section", { class: "panel keys" }, h("header", {}, filter.element, splits), tree.found, tree.element),
     h("div", { class: "opened" }, back, entry),
   );
-  replace(main, h("header", { class: "path" }, path, h("span", { class: "tools" }, tools)), columns);
+  replace(main, h("header", { class: "path" }, path, h("span", { class: "tools" }, tools)), importState, columns);
 
   onKey("/", "Filter the keys", () => filter.element.focus(), { signal });
   if (mayWrite) onKey("n", "New key", create, { signal });
@@ -163,4 +168,14 @@ function delimiterField(onDelimiter) {
     h("option", { value: "" }, "no folders"),
   ];
   return h("select", { "aria-label": "Folders end at", onchange: (event) => onDelimiter(event.target.value) }, options);
+}
+
+function importWarning({ source, is_abandoned, lacks_keys }) {
+  return h(
+    "p",
+    { class: "warning importing" },
+    `This bucket is importing from ${source}, so it refuses other writes and expires no keys.`,
+    lacks_keys && " Its first copy is not complete, and backups leave it out.",
+    is_abandoned && " No process runs the import any more.",
+  );
 }

@@ -29,11 +29,16 @@ export function showBuckets(main, signal) {
 
 function table(buckets) {
   if (!buckets.length) return h("p", { class: "empty" }, "There is no bucket that you may read.");
-  const row = ({ name, keys_estimate, bytes_estimate, is_lower_bound, default_ttl_ms, max_bytes }) =>
+  const row = ({ name, keys_estimate, bytes_estimate, is_lower_bound, default_ttl_ms, max_bytes, importing }) =>
     h(
       "tr",
       { "data-key": name },
-      h("td", {}, h("a", { class: "name", href: `#/data/${name}` }, name)),
+      h(
+        "td",
+        {},
+        h("a", { class: "name", href: `#/data/${name}` }, name),
+        importing && h("span", { class: "note" }, ` importing from ${importing.source}`),
+      ),
       h("td", { class: "number" }, is_lower_bound && "over ", counted(keys_estimate, "key")),
       h(
         "td",

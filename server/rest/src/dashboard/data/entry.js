@@ -11,6 +11,7 @@ import { repeat } from "../parts/repeat.js";
 import { editor } from "./editor.js";
 import { collectionFacts, showElements } from "./elements.js";
 import { expire, read, remove } from "./entries.js";
+import { factLabels, groupTable, lockWarning, readFacts } from "./facts.js";
 import { bestFormat, dump, FORMATS } from "./formats.js";
 import { printable } from "./keys.js";
 import { coloredFields, Objects } from "./objects.js";
@@ -29,6 +30,7 @@ const WIDE_DUMP_PX = 620;
 /** Shows a key until the signal aborts. Calls `deleted` when the user has deleted the key. */
 export function showEntry(container, { bucket, key, deleted, signal }) {
   const facts = h("p", { class: "note facts" });
+  const groups = h("div");
   const content = h("div");
   const actions = h("span", { class: "end" });
   const versions = h("div", { class: "versions" });
@@ -44,6 +46,8 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
   const refreshVersions = showVersions(versions, { bucket, key, objects, signal });
   const refreshElements = showElements(content, { bucket, key, signal });
   let entry;
+  /** What the other protocols have stored with the key. */
+  let others = {};
   let format = null;
   let isEditing = false;
   let showsAll = false;
@@ -54,6 +58,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     if (entry === undefined || state?.version !== entry?.version) {
       const isFirst = entry === undefined;
       const found = state && (await read(bucket, key, { signal }));
+      others = found ? await readFacts(bucket, key, signal) : {};
       entry = found && { ...found, object: await objects.of(found) };
       if (isEditing) return;
       if (format === "object" && !entry?.object) format = null;
@@ -81,7 +86,9 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
       `version ${entry.version}`,
       entry.collection ? collectionFacts(entry.collection) : bytes(entry.value.length),
       entry.expires_ms ? `expires in ${duration(entry.expires_ms - Date.now())}` : "does not expire",
+      ...factLabels(others),
     ];
+    render(groups, entry && groupTable(others));
     render(facts, entry ? parts.join(" · ") : "");
   };
 
@@ -158,7 +165,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     };
     render(actions);
     const edited = format === "object" ? bestFormat(entry.value) : format;
-    replace(content, editor({ bucket, key, entry, format: edited, objects, done }));
+    replace(content, lockWarning(others), editor({ bucket, key, entry, format: edited, objects, done }));
   };
 
   // Both dialogs act on the version that the user saw, although the view behind them is updated.
@@ -166,6 +173,8 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     dialog({
       title: "Time to live",
       fields: [
+        lockWarning(others),
+        others.lease && h("p", { class: "warning lock" }, "A time to live takes this key off its lease."),
         field(
           "Delete the key after",
           h("input", {
@@ -189,7 +198,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
   const ask = ({ version }) =>
     dialog({
       title: "Delete this key?",
-      fields: [h("p", { class: "mono" }, printable(key))],
+      fields: [h("p", { class: "mono" }, printable(key)), lockWarning(others)],
       label: "Delete",
       isDangerous: true,
       action: async () => {
@@ -209,7 +218,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
   replace(
     container,
     h("header", {}, h("h2", { class: "mono" }, printable(key)), copyButton(printable(key), "the key"), actions),
-    h("div", { class: "body" }, facts, content, versions),
+    h("div", { class: "body" }, facts, groups, content, versions),
   );
   if (may("write", bucket)) onKey("e", "Edit the value", edit, { signal });
   const widths = new ResizeObserver(() => {

@@ -5,12 +5,13 @@ use drey_client::proto::{
     FlaggedEntry, PutWithFlagsRequest, PutWithFlagsResponse, ScanFlagsRequest, ScanFlagsResponse,
 };
 use drey_core::internal::locks::{Action, Guard, GuardedOp, Locking};
-use drey_core::internal::{Command, Reply, Write};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::ReadMode::Linearizable;
-use drey_core::operation::keyspace::{Found, KeyspaceRead, Outcome, Query};
+use drey_core::operation::WriteId;
+use drey_core::operation::keyspace::{Found, Query};
 use drey_core::operation::{BatchOp, Comparison, Condition, KeyValue, Transaction, TransactionOp, TransactionResult};
 use drey_core::{Error, Version};
+use drey_io::calls::requests::{Txn, TxnReply};
 
 use super::ConsulKeyspace;
 use crate::Call;
@@ -71,11 +72,7 @@ async fn scan_flags_at(keyspace: ConsulKeyspace<'_>, keys: &[&Key], at: Version)
         let scans = keys[done..].iter().take(SCANS_PER_READ_MAX).map(|key| of_key(key, Some(at)).read);
         let transaction = Transaction::new(Vec::new(), scans.map(TransactionOp::Scan).collect(), Vec::new());
         keyspace.release_reply();
-        let (_, Outcome::Branch(branch)) =
-            keyspace.0.read(Linearizable, KeyspaceRead::Transaction(transaction)).await?
-        else {
-            return Err(wrong_outcome());
-        };
+        let (_, branch) = keyspace.0.read(Linearizable, transaction).await?;
         // Large values can use up the effort of a read before its last scan.
         flags.extend(branch.results.iter().map_while(|result| match result {
             TransactionResult::Scan { entries, more: false } => Some(flags_of(entries)),
@@ -110,15 +107,21 @@ pub async fn scan_flags(call: &Call, request: ScanFlagsRequest) -> Result<ScanFl
     Ok(ScanFlagsResponse { entries: entries.collect(), next: found.rest.and_then(|rest| rest.start) })
 }
 
-/// Makes a [`Write::Txn`], and then gives the keys that it has put the flags which they had at a version. Its
+/// Makes a transaction, and then gives the keys that it has put the flags which they had at a version. Its
 /// comparisons fail if it would change a locked key, whose lock could then get a second holder.
-pub async fn write_with_former_flags(call: &Call, mut command: Command, at: Version) -> Result<Reply, Error> {
-    let name = command.bucket.clone();
+pub async fn write_with_former_flags(
+    call: &Call,
+    name: BucketName,
+    id: Option<WriteId>,
+    mut txn: Txn,
+    at: Version,
+) -> Result<TxnReply, Error> {
     // The request keeps its memory for its own write, and then that of its reply.
     let part = call.new_part(call.left_ms());
-    let (Write::Txn { compare, success, .. }, true) = (&mut command.write, ConsulKeyspace::is_supported(call)) else {
-        return kv::write(call, command).await;
-    };
+    if !ConsulKeyspace::is_supported(call) {
+        return kv::send(call, name, id, txn).await;
+    }
+    let Txn { compare, success, .. } = &mut txn;
     let keyspace = ConsulKeyspace::open(&part, &name).await?;
     check_count(success.len())?;
     let keys: Vec<_> = success
@@ -137,12 +140,10 @@ pub async fn write_with_former_flags(call: &Call, mut command: Command, at: Vers
     compare.extend(current.iter().position(is_locked).map(|at| (keys[at].clone(), Condition::Exists(false))));
     drop(current);
     keyspace.release_reply();
-    let reply = kv::write(call, command).await?;
-    if let Reply::Txn { succeeded: true, version, .. } = reply
-        && !differing.is_empty()
-    {
+    let reply = kv::send(call, name.clone(), id, txn).await?;
+    if reply.succeeded && !differing.is_empty() {
         let if_unchanged = |(key, flags): (Key, u64)| {
-            let compare = vec![Comparison::Key { key: key.clone(), condition: Condition::VersionIs(version) }];
+            let compare = vec![Comparison::Key { key: key.clone(), condition: Condition::VersionIs(reply.version) }];
             TransactionOp::Transaction(Transaction::new(
                 compare,
                 vec![unguarded(key, Action::SetFlags(flags))],

@@ -1,13 +1,13 @@
 //! Remembers which replies an index has stood for, in the node's [`KnownIndexes`].
 
-use drey_core::internal::{Operation, ReadOp, Reply};
 use drey_core::operation::ReadMode;
 use drey_core::{Error, Version};
+use drey_io::calls::requests::{self, Request, routed};
 use drey_io::internal::{Fingerprint, IndexUse, KnownIndexes};
 use sha1::{Digest, Sha1};
 
 use super::ConsulKeyspace;
-use crate::{Backend, wrong_reply};
+use crate::Backend;
 
 /// The hash of what a request has read, and of its result. Members of different releases compare fingerprints, so the
 /// same parts must give the same hash in all of them.
@@ -68,12 +68,10 @@ impl ConsulKeyspace<'_> {
     /// Both are 0 if it does not exist.
     pub async fn creation(self, mode: ReadMode) -> Result<(Version, u64), Error> {
         let call = self.0.call;
-        let operation = Operation::Read(self.0.group(), mode, ReadOp::DescribeBucket { bucket: self.0.name.clone() });
-        match call.backend().request(call.client().id(), operation, call.left_ms()).await {
-            Ok(Reply::Buckets(buckets)) if buckets.len() == 1 => {
-                Ok((buckets[0].created_version, buckets[0].created_ms))
-            }
-            Ok(other) => Err(wrong_reply(&other)),
+        let ask = |read| call.backend().request(call.client().id(), routed(call.groups(), mode, read), call.left_ms());
+        let describe = requests::DescribeBucket { bucket: self.0.name.clone() };
+        match describe.send(ask).await {
+            Ok(info) => Ok((info.created_version, info.created_ms)),
             Err(error) if matches!(error.plain(), Error::BucketNotFound(_)) => Ok((Version(0), 0)),
             Err(error) => Err(error),
         }

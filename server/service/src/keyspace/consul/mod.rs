@@ -9,11 +9,12 @@ use std::time::Duration;
 use drey_core::internal::{Command, Operation, Write, small_limits};
 use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::keyspace::{Found, Header, KeyspaceRead, KeyspaceWrite, Outcome, Query};
+use drey_core::operation::keyspace::{Found, Header, KeyspaceWrite, Outcome, Query};
 use drey_core::operation::{Branch, ReadMode, Transaction, TransactionOp, TransactionResult, WriteId};
 use drey_core::system::Permission;
-use drey_core::wire::format::FORMAT_WITH_FORKS;
+use drey_core::wire::format::{FORMAT_WITH_FORKS, corrections};
 use drey_core::{Error, Version};
+use drey_io::calls::requests::{self, LastRemovalReply};
 use drey_io::{ClientId, runtime};
 
 use super::{Keyspace, wrong_outcome};
@@ -21,7 +22,7 @@ use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::{Backend, Budgets, Call, buckets};
 pub use flags::{check_count, put_with_flags, scan_flags, write_with_former_flags};
 pub use indexes::ReplyHash;
-pub use sessions::SessionList;
+pub use sessions::{SessionList, session_uuid};
 
 /// The bucket of callers that have none of their own.
 pub const DEFAULT_BUCKET: &str = "consul";
@@ -100,10 +101,7 @@ impl<'a> ConsulKeyspace<'a> {
     /// Reads a page of a query, beside a reply that has `reply_bytes` so far.
     pub async fn next_page(self, mode: ReadMode, query: Query, reply_bytes: usize) -> Result<Found, Error> {
         self.0.cover(reply_bytes)?;
-        match self.0.read_unreserved(mode, KeyspaceRead::Query(query), self.0.call.left_ms()).await?.1 {
-            Outcome::Found(found) => Ok(found),
-            _ => Err(wrong_outcome()),
-        }
+        Ok(self.0.read_unreserved(mode, query, self.0.call.left_ms()).await?.1)
     }
 
     /// Returns the version of the last change in some ranges up to `until`, given that of their newest key. Returns
@@ -115,12 +113,9 @@ impl<'a> ConsulKeyspace<'a> {
         newest: Version,
         until: Version,
     ) -> Result<Option<Version>, Error> {
-        let read = KeyspaceRead::LastRemoval { ranges, until };
-        let (header, Outcome::LastRemoval { version, first }) =
-            self.0.read_unreserved(mode, read, self.0.call.left_ms()).await?
-        else {
-            return Err(wrong_outcome());
-        };
+        let read = requests::LastRemoval { ranges, until };
+        let LastRemovalReply { header, version, first } =
+            self.0.read_unreserved(mode, read, self.0.call.left_ms()).await?;
         Ok(version.map(|removal| removal.max(newest)).filter(|last| *last >= first && header.version >= until))
     }
 
@@ -181,12 +176,12 @@ impl<'a> ConsulKeyspace<'a> {
         if own_bucket(call).as_ref() != Ok(name) {
             call.require(Permission::Admin, name, "create_bucket")?;
         }
-        let create = Write::CreateWithHistory {
-            default_ttl_ms: None,
-            max_bytes: None,
-            if_not_exists: true,
-            created_ms: runtime::now().wall_ms,
-            keep_ms: HISTORY_MS,
+        let created_ms = runtime::now().wall_ms;
+        let create = if call.backend().access().format() >= corrections::CONSUL_HISTORY_YIELDS {
+            Write::Keyspace(KeyspaceWrite::CreateYielding { created_ms, keep_ms: HISTORY_MS })
+        } else {
+            let keep_ms = HISTORY_MS;
+            Write::CreateWithHistory { default_ttl_ms: None, max_bytes: None, if_not_exists: true, created_ms, keep_ms }
         };
         for write in [Write::SkipVersions { last: SKIPPED_VERSIONS }, create] {
             let operation = Operation::Write(Command { bucket: name.clone(), id: None, write });

@@ -3,9 +3,21 @@
 use drey_core::Error;
 use drey_core::internal::locks::LockSession;
 use drey_core::operation::ReadMode;
-use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Outcome, Refusal};
+use drey_core::operation::keyspace::{KeyspaceWrite, Outcome, Refusal};
+use drey_io::calls::requests::{self, SessionsReply};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ConsulKeyspace, wrong_outcome};
+
+/// Returns the id that Consul's clients have for the session with this lease, or no text for 0. It is a UUID of the
+/// lease and a checksum.
+pub fn session_uuid(lease: u64) -> String {
+    if lease == 0 {
+        return String::new();
+    }
+    let digits = format!("{lease:016x}{:016x}", xxh3_64(&lease.to_be_bytes()));
+    [0..8, 8..12, 12..16, 16..20, 20..32].map(|part| &digits[part]).join("-")
+}
 
 /// Some of the sessions of a bucket.
 pub struct SessionList {
@@ -47,10 +59,8 @@ impl ConsulKeyspace<'_> {
 
     /// Returns a session, and the index of all sessions.
     pub async fn session(self, mode: ReadMode, id: u64) -> Result<(Option<LockSession>, u64), Error> {
-        match self.0.read_unreserved(mode, KeyspaceRead::Session { id }, self.0.call.left_ms()).await?.1 {
-            Outcome::Sessions { mut sessions, index, .. } => Ok((sessions.pop(), index)),
-            _ => Err(wrong_outcome()),
-        }
+        let mut reply = self.0.read_unreserved(mode, requests::Session { id }, self.0.call.left_ms()).await?;
+        Ok((reply.sessions.pop(), reply.index))
     }
 
     /// Returns the wanted sessions.
@@ -59,12 +69,12 @@ impl ConsulKeyspace<'_> {
         mode: ReadMode,
         is_wanted: impl Fn(&LockSession) -> bool,
     ) -> Result<SessionList, Error> {
-        let mut outcome = self.0.read(mode, KeyspaceRead::Sessions { from: 0 }).await?.1;
+        let mut page = self.0.read(mode, requests::Sessions { from: 0 }).await?;
         let mut wanted = Vec::new();
         let mut first_index = None;
         let mut bytes = 0;
         loop {
-            let Outcome::Sessions { sessions, next, index } = outcome else { return Err(wrong_outcome()) };
+            let SessionsReply { sessions, next, index, .. } = page;
             let first = *first_index.get_or_insert(index);
             for session in sessions.into_iter().filter(&is_wanted) {
                 bytes += size_of::<LockSession>() + session.description.len();
@@ -74,7 +84,7 @@ impl ConsulKeyspace<'_> {
                 return Ok(SessionList { sessions: wanted, index: first, is_of_one_state: index == first });
             };
             self.0.cover(bytes)?;
-            outcome = self.0.read_unreserved(mode, KeyspaceRead::Sessions { from }, self.0.call.left_ms()).await?.1;
+            page = self.0.read_unreserved(mode, requests::Sessions { from }, self.0.call.left_ms()).await?;
         }
     }
 }

@@ -208,6 +208,11 @@ fn reads() -> Vec<Input> {
             limit: u64::MAX,
             ..Default::default()
         }),
+        call("Kv/DescribeKey", "a large value", |target| drey_client::proto::DescribeKeyRequest {
+            bucket: target.bucket.clone(),
+            key: "large/0".into(),
+            ..Default::default()
+        }),
         call("Kv/FindVersion", "the earliest time", |target| FindVersionRequest {
             bucket: target.history_bucket(),
             at: Some(Moment { at: Some(moment::At::AgoMs(u64::MAX)) }),
