@@ -2,6 +2,7 @@
 //! and tests that wait for nodes overlap. To run one file:
 //! `cargo test --workspace --test server cluster::membership::`
 
+#![allow(deprecated, reason = "the tests use the released operations, which shows that those still work")]
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod access;
@@ -16,6 +17,7 @@ mod etcd_streams;
 mod grpc;
 mod limits;
 mod operations;
+mod pairs;
 mod recorded;
 mod redis;
 mod rest;
