@@ -61,7 +61,7 @@ fn scheduled(deadline_ms: u64, field: &[u8]) -> Bytes {
 
 impl Head {
     /// Returns whether it is a hash with the tables for deadlines.
-    pub(super) fn has_deadlines(&self) -> bool {
+    pub(crate) fn has_deadlines(&self) -> bool {
         self.kind == Kind::Hash && self.tables.len() > SCHEDULE
     }
 
@@ -171,7 +171,7 @@ impl<P: Pages> Collection<P> {
         Ok(self.deadline_ms(field)?.is_some_and(|deadline_ms| deadline_ms <= self.clock.hidden_ms))
     }
 
-    fn count_expired(&self) -> Result<u64> {
+    pub(crate) fn count_expired(&self) -> Result<u64> {
         let first_live = self.clock.hidden_ms.saturating_add(1).to_be_bytes();
         if self.head.has_deadlines() { self.rank_in(SCHEDULE, &first_live) } else { Ok(0) }
     }

@@ -289,6 +289,10 @@ impl Source {
         Some(&self.view.catalog(self.group).ok()?.deletions)
     }
 
+    pub(super) fn has_history(&self) -> bool {
+        self.view.catalog(self.group).is_ok_and(|catalog| catalog.has_history(&self.bucket))
+    }
+
     pub(super) fn default_ttl_ms(&self) -> Option<u64> {
         self.view.catalog(self.group).ok()?.bucket(&self.bucket).ok()?.default_ttl_ms
     }
@@ -313,7 +317,12 @@ impl Source {
         let Some(record) = record else { return Ok(None) };
         let head = self.reads.check(record.head(key).map(Ok))?;
         let head = head.map(|head| ViewHead { head, view: Arc::clone(&self.view) });
-        Ok(Some((record.entry(key, self.clock().now_ms), head)))
+        let now_ms = self.clock().now_ms;
+        let catalog = self.reads.check(self.view.catalog(self.group).map(Ok))?;
+        let of_lease = catalog.find_lease_ttl_ms(&*self.view.store, &self.bucket, key, now_ms);
+        let lease_ttl_ms = self.reads.check(Failure::split(of_lease))?;
+        let entry = record.entry(key, now_ms);
+        Ok(Some((Entry { ttl_ms: lease_ttl_ms.or(entry.ttl_ms), ..entry }, head)))
     }
 
     /// Returns the version of a key, or 0 if it does not exist.

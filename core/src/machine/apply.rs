@@ -187,7 +187,7 @@ impl Applier<'_> {
         self.recorder = Recorder::of_entry(*entry_bytes);
         if commands.epoch > self.machine.epoch() {
             let mut writes = WriteSet::default();
-            self.machine.enter_epoch(commands.epoch, &mut writes);
+            self.machine.enter_epoch(commands.epoch, format, &mut writes);
             writes.changes.into_iter().for_each(|(key, change)| self.put_record(key, change));
             // Watchers may have seen writes that are lost.
             self.machine.recent_changes = RecentChanges::after(self.machine.version());

@@ -8,6 +8,7 @@ use crate::machine::state::Machine;
 use crate::raft::Configuration;
 use crate::store::WriteSet;
 use crate::types::NodeId;
+use crate::wire::format::FORMAT;
 
 impl Machine {
     /// Makes `node` the only voter of this group and the only member of the cluster. Changes
@@ -23,7 +24,8 @@ impl Machine {
             members.keep_only(node)?;
             writes.changes.insert(members_key, Some(members.encode_for_store()));
         }
-        self.enter_epoch(epoch, &mut writes);
+        // A sole member switches to the format of its program at once.
+        self.enter_epoch(epoch, FORMAT, &mut writes);
         self.meta.configuration = Configuration::of([node]).encode();
         // No node is left to send the rest of a snapshot. The next start removes its records.
         writes.changes.insert(keys::staged(self.group), None);

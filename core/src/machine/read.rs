@@ -10,7 +10,7 @@ use crate::machine::buckets::Buckets;
 use crate::machine::deletions::Deletions;
 use crate::machine::keys::{DataPrefix, Generation};
 use crate::machine::keyspace::{KeyCounts, LeaseTimes};
-use crate::machine::record::{Bucket, StoredRecord, ValueHeader, ValueRecord, damaged};
+use crate::machine::record::{Bucket, Lineage, StoredRecord, ValueHeader, ValueRecord, damaged};
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
@@ -162,6 +162,23 @@ impl Catalog {
         Ok(record.filter(|record| record.lives_at(self.hidden_ms(name))))
     }
 
+    /// Returns the time after which a key ends with its lease, which its [record](Self::find_record) does not tell.
+    pub(crate) fn find_lease_ttl_ms(
+        &self,
+        reader: &dyn Read,
+        name: &BucketName,
+        key: &[u8],
+        clock_ms: u64,
+    ) -> Result<Option<u64>, Failure> {
+        if !self.has_history(name) {
+            return Ok(None);
+        }
+        let store_key = self.data_of(name)?.key(key);
+        let Some(bytes) = reader.get(&store_key)? else { return Ok(None) };
+        let lineage = StoredRecord::decode(&store_key, bytes)?.header.lineage;
+        Ok(self.lease_ttl_ms(reader, name, lineage, clock_ms)?)
+    }
+
     /// Describes a bucket and counts its keys, up to one `share`th of the limits.
     fn describe_and_count(
         &self,
@@ -221,13 +238,23 @@ impl Catalog {
         // The estimate is from the start of the read, and this state may be a later one.
         let clock_ms = clock_ms.max(self.clock_ms);
         let mut entry = header.entry(key.as_bytes().clone(), value, clock_ms);
-        if header.lineage.deleting_lease() != 0
-            && let Some(history) = self.buckets.histories.get(bucket)
-        {
-            entry.ttl_ms =
-                Some(LeaseTimes::of(history, self.generation).ttl_ms(reader, header.lineage.lease, clock_ms)?);
-        }
+        entry.ttl_ms = self.lease_ttl_ms(reader, bucket, header.lineage, clock_ms)?.or(entry.ttl_ms);
         Ok(Some(entry))
+    }
+
+    /// Returns the time after which a key ends with its lease. Protocols without leases see that as its time to live.
+    fn lease_ttl_ms(
+        &self,
+        reader: &dyn Read,
+        bucket: &BucketName,
+        lineage: Lineage,
+        clock_ms: u64,
+    ) -> Result<Option<u64>, StoreError> {
+        if lineage.deleting_lease() == 0 {
+            return Ok(None);
+        }
+        let times = self.buckets.histories.get(bucket).map(|history| LeaseTimes::of(history, self.generation));
+        times.map(|times| times.ttl_ms(reader, lineage.lease, clock_ms)).transpose()
     }
 }
 

@@ -81,6 +81,11 @@ impl BucketState {
         if self.is_protected {
             return Err(Error::protected(&self.info.name));
         }
+        self.check_writable()
+    }
+
+    /// Fails if the bucket takes writes only from its source.
+    pub fn check_writable(&self) -> Result<(), Error> {
         self.import.as_ref().map_or(Ok(()), |info| Err(info.import.refusal(&self.info.name)))
     }
 }

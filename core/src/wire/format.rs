@@ -92,7 +92,8 @@ pub mod corrections {
     pub const SETTLEMENT_NAMES_KEPT_ERROR: u16 = 19;
     /// A write that keeps the TTL of a key also keeps its lease.
     pub const UPDATE_KEEPS_LEASE: u16 = 19;
-    /// After a recovery, a new keyspace does not begin at revision 1, and no index of a session repeats.
+    /// After a recovery, a new keyspace does not begin at revision 1, and no index of a session repeats. An importing
+    /// keyspace skips its versions only when the import ends.
     pub const RECOVERY_SKIPS_ALL_INDEXES: u16 = 19;
     /// The default history of a new bucket of Consul's API gives up its oldest changes instead of refusing writes.
     pub const CONSUL_HISTORY_YIELDS: u16 = 19;

@@ -21,7 +21,7 @@ pub(super) fn json(home: &Home, cluster: &Cluster, line: &str) -> Value {
     run(home, cluster, line).done().json()
 }
 
-pub(super) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
+pub(crate) fn until<T>(what: &str, mut found: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();
     loop {
         match found() {

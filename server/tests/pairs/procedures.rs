@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use super::subject::{self, OPTIONS, Outcome, Subject};
 use super::{ClusterEvent, Event};
-use crate::durability::continuous_backups::until_shipped;
+use crate::durability::continuous_backups::{until, until_shipped};
 use crate::support::command_line::Home;
 use crate::support::processes::Cluster;
 
@@ -82,6 +82,10 @@ fn command(home: &Home, cluster: &Cluster, line: &str) -> String {
 fn ship(home: &Home, cluster: &Cluster) -> String {
     command(home, cluster, "backup to store --interval 1s");
     until_shipped(home, cluster);
+    // The status has the omissions of the node's last sample, which may be older than the last of the four imports.
+    let omissions =
+        || serde_json::from_str::<Value>(&command(home, cluster, "backup status")).unwrap()["omissions"].take();
+    until("the omissions", || omissions().as_array().is_some_and(|all| all.len() == 4).then_some(()));
     "backup status".to_owned()
 }
 
@@ -126,7 +130,7 @@ fn replace_member(mut cluster: Cluster) -> (Cluster, String) {
 }
 
 /// Both nodes crash right after the join, when only the log of the survivor says that the other one votes.
-fn recover(mut cluster: Cluster) -> (Cluster, String) {
+pub(super) fn recover(mut cluster: Cluster) -> (Cluster, String) {
     let lost = cluster.join("n2");
     settle(&cluster, 0, 2);
     cluster.kill(lost);

@@ -63,7 +63,7 @@ fn exists(subject: &Subject, key: &str) -> bool {
     subject.rest("GET", &format!("/keys/{key}"), "").is_ok()
 }
 
-fn expires(subject: &Subject, key: &str) -> bool {
+pub(super) fn expires(subject: &Subject, key: &str) -> bool {
     let ttl_s = subject.redis(&[&format!("TTL {key}")]).ok().and_then(|reply| reply[1..].parse::<u64>().ok());
     ttl_s.is_some_and(|ttl_s| ttl_s <= YEARS_S)
 }
@@ -311,7 +311,7 @@ fn enter_etcd_follow(subject: &Subject) {
     finish_etcd_copy(subject).unwrap();
 }
 
-fn follows_etcd(subject: &Subject) -> bool {
+pub(super) fn follows_etcd(subject: &Subject) -> bool {
     put(subject, "probe", "1").is_err()
         && etcd_step(subject, import_request::Step::Changes, &[("next", "1", 12)]).is_ok()
         && etcd_step(subject, import_request::Step::End, &[]).is_ok()

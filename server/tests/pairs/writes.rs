@@ -32,6 +32,8 @@ pub(super) const EVENTS: &[Event] = &[
     write_event!("redis persist", |it| it.redis(&["PERSIST k"])),
     write_event!("redis rename", |it| it.redis(&["RENAME k q", "RENAME q k"])),
     write_event!("redis copy", |it| it.redis(&["COPY k q", "COPY q k REPLACE"])),
+    write_event!("redis recreate", |it| it.redis(&[r#"EVAL "redis.call('DEL', 'k') redis.call('SET', 'k', 1)" 0"#])),
+    Event { name: "redis move", prepare: |it| _ = it.copy().rest("PUT", "", ""), run: move_and_return },
     write_event!("redis push", |it| it.redis(&["RPUSH queue a"])),
     write_event!("redis flush", |it| it.redis(&["FLUSHDB"])),
     write_event!("etcd put", |it| it.etcd("kv/put", &json!({"key": base64("k"), "value": base64("2")}))),
@@ -52,6 +54,16 @@ pub(super) const EVENTS: &[Event] = &[
     write_event!("consul delete tree", |it| it.http("DELETE /v1/kv/q?recurse", "")),
     write_event!("consul lock", |it| use_lock(it)),
 ];
+
+fn move_and_return(subject: &Subject) -> Outcome<Subject> {
+    let copy = subject.copy();
+    let moved = subject.redis(&[&format!("MOVE other {}", copy.name)]);
+    assert_eq!(copy.contents().unwrap().len(), usize::from(moved.is_ok()), "{}: {moved:?}", subject.name);
+    moved?;
+    // This makes room in the full bucket.
+    subject.rest("DELETE", "/keys?prefix=z", "")?;
+    copy.redis(&[&format!("MOVE other {}", subject.name)]).map(|_| subject.clone())
+}
 
 fn use_lease(subject: &Subject) -> Outcome<()> {
     subject.etcd("lease/grant", &json!({"ID": 8, "TTL": 600}))?;

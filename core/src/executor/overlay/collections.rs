@@ -183,6 +183,7 @@ impl Overlay {
                 has_default_ttl: false,
                 is_ttl_carried: false,
                 keeps_ttl,
+                follows_delete: false,
             },
         );
     }

@@ -118,6 +118,8 @@ struct Pending {
     is_ttl_carried: bool,
     /// It still has the time to live from before the round.
     keeps_ttl: bool,
+    /// The task has deleted the key before this write. [`Overlay::write`] sets this.
+    follows_delete: bool,
 }
 
 impl Pending {
@@ -138,7 +140,9 @@ impl Overlay {
     }
 
     /// All writes of keys go through here.
-    fn write(&mut self, key: &Key, pending: Pending) {
+    fn write(&mut self, key: &Key, mut pending: Pending) {
+        let earlier = self.pending.by_key.get(key);
+        pending.follows_delete = earlier.is_some_and(|earlier| earlier.entry.is_none() || earlier.follows_delete);
         self.check_rights(|rights| rights.write.contains(key.as_bytes()));
         self.write_count += 1;
         self.pending.bytes += pending.bytes();
@@ -215,6 +219,7 @@ impl Overlay {
                 has_default_ttl,
                 is_ttl_carried: false,
                 keeps_ttl: false,
+                follows_delete: false,
             },
         );
     }
@@ -232,7 +237,16 @@ impl Overlay {
         let entry = Some(Entry { value, content: Content::Value, ..before });
         self.write(
             key,
-            Pending { entry, head: None, value_changed: true, ttl_changed, has_default_ttl, is_ttl_carried, keeps_ttl },
+            Pending {
+                entry,
+                head: None,
+                value_changed: true,
+                ttl_changed,
+                has_default_ttl,
+                is_ttl_carried,
+                keeps_ttl,
+                follows_delete: false,
+            },
         );
         Ok(())
     }
@@ -261,6 +275,7 @@ impl Overlay {
                 has_default_ttl: false,
                 is_ttl_carried: false,
                 keeps_ttl: false,
+                follows_delete: false,
             },
         );
         Ok(true)
@@ -285,6 +300,7 @@ impl Overlay {
                     has_default_ttl: false,
                     is_ttl_carried: false,
                     keeps_ttl: false,
+                    follows_delete: false,
                 },
             );
         }
@@ -388,7 +404,16 @@ impl Overlay {
             }
             _ => None,
         };
-        operation.into_iter().chain(persist)
+        // A put alone would keep the lock, the flags and the creation of the deleted key. Only a history has those.
+        let delete = match &operation {
+            Some(BatchOp::Put { key, .. })
+                if pending.follows_delete && self.source.as_ref().is_some_and(Source::has_history) =>
+            {
+                Some(BatchOp::Delete { key: key.clone() })
+            }
+            _ => None,
+        };
+        delete.into_iter().chain(operation).chain(persist)
     }
 
     fn default_ttl_ms(&self) -> Option<u64> {

@@ -126,6 +126,7 @@ impl Applier<'_> {
                 self.open(target, key, new, *version)?
             }
         };
+        let expired_fields = self.count_expired_fields(target, &opened)?;
         if let Some(Edited { head, unused, summaries }) = prepared.remove(key) {
             opened = Opened { head, unused, summaries, ..opened };
         }
@@ -133,11 +134,25 @@ impl Applier<'_> {
             opened.head.repeat(&self.pages(target.data_version), edits.clone(), &mut opened.unused)?;
         }
         opened.head.plan_sweep(&self.pages(target.data_version))?;
+        // The edits have overwritten an expired field before a sweep could remove and report it.
+        if expired_fields > 0 && opened.head.exists() && self.count_expired_fields(target, &opened)? < expired_fields {
+            self.note_event(target, &opened, "hexpired".into())?;
+        }
         self.note_event(target, &opened, event.clone())?;
         opened.summaries.pop_front();
         opened.head.make_room(&self.pages(target.data_version), None);
         open.insert(key.clone(), opened);
         Ok(())
+    }
+
+    fn count_expired_fields(&mut self, target: &TargetBucket, opened: &Opened) -> Result<u64, Failure> {
+        if !opened.head.has_deadlines() {
+            return Ok(0);
+        }
+        let clock = Clock { now_ms: self.machine.clock_ms(), hidden_ms: target.hidden_ms };
+        let mut hash = Collection::open(opened.head.clone(), self.pages(target.data_version));
+        hash.clock = clock;
+        Ok(hash.count_expired()?)
     }
 
     pub(in crate::machine) fn rename_collection(

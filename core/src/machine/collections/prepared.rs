@@ -72,6 +72,10 @@ impl Machine {
             let store_key = self.generation().data(data_version).key(key.as_bytes());
             let record = ValueRecord::decode(reader.get(&store_key).ok()??).ok()?;
             let head = record.head(&store_key).ok()?.filter(|_| record.version == *version)?;
+            // The notifications of such a hash depend on the time at which each step is applied.
+            if head.has_deadlines() {
+                return None;
+            }
             let mut edited = Edited { head, unused: Vec::new(), summaries: VecDeque::with_capacity(steps.len()) };
             for edits in steps {
                 edited.head.repeat(&pages, edits.clone(), &mut edited.unused).ok().filter(|()| edited.head.exists())?;

@@ -21,6 +21,7 @@ use crate::name::BucketName;
 use crate::sorted::SortedMap;
 use crate::store::{StoreError, WriteSet};
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 /// The memory of listed changes above which full `c` records are written before the entry ends.
 const LISTED_BYTES_MAX: usize = 1 << 20;
@@ -94,12 +95,17 @@ impl Recorder {
 
 impl Machine {
     /// Continues in a later epoch, with versions above all that an earlier epoch can have used.
-    pub(in crate::machine) fn enter_epoch(&mut self, epoch: u64, writes: &mut WriteSet) {
+    ///
+    /// An importing keyspace has the versions of its source, and could neither be read nor continue after a skip. So
+    /// it skips when the import ends, unless the entries of an earlier `format` rely on a skip now.
+    pub(in crate::machine) fn enter_epoch(&mut self, epoch: u64, format: u16, writes: &mut WriteSet) {
         self.meta.enter_epoch(epoch);
         self.watched_histories.clear();
         let generation = self.generation();
         for (name, mut history) in Arc::unwrap_or_clone(std::mem::take(&mut self.buckets.histories)) {
-            history.skip_to(self.meta.version);
+            if history.import().is_none() || format < corrections::RECOVERY_SKIPS_ALL_INDEXES {
+                history.skip_to(self.meta.version);
+            }
             writes.changes.insert(generation.history(&name), Some(history.to_bytes()));
             Arc::make_mut(&mut self.buckets.histories).insert(name, history);
         }

@@ -81,6 +81,13 @@ impl Applier<'_> {
             (ImportStep::End, Some(Some(_))) => {
                 self.keyspace_mut(name).import = None;
                 self.resume_leases(name);
+                // The members that a recovery has given up may have ended this import, and then used further versions.
+                let may_be_used = self.machine.epoch() > 0 && current < self.machine.version().start_of_epoch();
+                if may_be_used && self.format >= corrections::RECOVERY_SKIPS_ALL_INDEXES {
+                    let version = self.take_version();
+                    self.history_mut(name).skip_to(version);
+                    self.machine.watched_histories.remove(name);
+                }
             }
             (ImportStep::Changes(_) | ImportStep::End, _) => ensure(false, "some keys are not copied yet")?,
         }

@@ -91,8 +91,14 @@ impl Model {
                     let key = key.as_bytes();
                     let mut opened =
                         new.map_or_else(|| self.open_collection(name, key), |kind| self.new_collection(name, kind))?;
+                    let now_ms = self.bucket(name)?.hidden_ms(self.state.clock_ms);
+                    let expired_fields = opened.0.expired_fields(now_ms);
                     for (table, edit) in table_edits(edits).ok_or(Why::WrongType)? {
                         opened.0.edit(table, edit)?;
+                    }
+                    // An expired field is reported even if it is overwritten before a sweep removes it.
+                    if opened.0.exists() && opened.0.expired_fields(now_ms) < expired_fields {
+                        self.store_collection(name, key, opened.clone(), "hexpired".into(), version)?;
                     }
                     self.store_collection(name, key, opened, event.clone(), version)?;
                 }

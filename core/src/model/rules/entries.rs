@@ -81,7 +81,8 @@ impl Model {
         self.clone().write(command, &Ok(Reply::Done)).map_or_else(Outcome::Refused, |_| Outcome::Applied)
     }
 
-    /// After a recovery, versions continue above all that the lost members can have used.
+    /// After a recovery, versions continue above all that the lost members can have used. An importing keyspace
+    /// skips them when its import ends.
     fn enter_epoch(&mut self, epoch: u64) {
         if epoch <= self.epoch {
             return;
@@ -90,7 +91,8 @@ impl Model {
         self.state.version = self.state.version.of_next_epoch();
         let version = self.state.version;
         for name in self.names() {
-            if let Ok(history) = self.history_mut(&name) {
+            let is_importing = self.import_of_keyspace(&name).is_some();
+            if !is_importing && let Ok(history) = self.history_mut(&name) {
                 history.skip_to(version);
             }
         }

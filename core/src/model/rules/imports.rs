@@ -168,6 +168,11 @@ impl Model {
                 fits(has_all_keys)?;
                 self.keyspace_mut(name)?.import = None;
                 self.resume_leases(name);
+                let may_be_used = self.epoch > 0 && self.version_of(name) < self.state.version.start_of_epoch();
+                if may_be_used && self.format >= corrections::RECOVERY_SKIPS_ALL_INDEXES {
+                    let version = self.take_version();
+                    self.history_mut(name)?.skip_to(version);
+                }
             }
         }
         let is_listed = self.import_of_keyspace(name).is_some() && self.format >= FORMAT_WITH_FORKS;

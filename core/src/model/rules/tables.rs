@@ -138,9 +138,16 @@ impl Collection {
         Some((u64::from_be_bytes(*key.first_chunk()?), key.slice(8..)))
     }
 
-    pub(super) fn has_only_expired_fields(&self, now_ms: u64) -> bool {
+    pub(super) fn expired_fields(&self, now_ms: u64) -> u64 {
+        if self.kind != Kind::Hash {
+            return 0;
+        }
         let has_expired = |(_, deadline): &&(Bytes, Bytes)| deadline[..] <= now_ms.to_be_bytes()[..];
-        self.kind == Kind::Hash && self.tables[DEADLINES].iter().filter(has_expired).count() as u64 >= self.len().max(1)
+        self.tables[DEADLINES].iter().filter(has_expired).count() as u64
+    }
+
+    pub(super) fn has_only_expired_fields(&self, now_ms: u64) -> bool {
+        self.expired_fields(now_ms) >= self.len().max(1)
     }
 
     /// Returns the collection as it is at a time, with deadlines that count from then. None if nothing is left.

@@ -94,13 +94,18 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
 /// An export that names no bucket stands for all data. If it has none of that, it must not replace an earlier file.
 async fn refusal_of_empty_dump(context: &Context, bucket: &str, is_rdb: bool) -> Option<Failure> {
     // If this fails, the export itself says why.
-    let mut filled = context.client.list_buckets("").await.ok()?;
-    filled.retain(|it| it.keys_estimate > 0);
+    let all = context.client.list_buckets("").await.ok()?;
     let has_databases = is_rdb && bucket == "default";
-    if filled.iter().any(|it| it.name == bucket || (has_databases && database_of_bucket(&it.name).is_some())) {
+    let (exported, others): (Vec<_>, Vec<_>) =
+        all.iter().partition(|it| it.name == bucket || (has_databases && database_of_bucket(&it.name).is_some()));
+    if exported.iter().any(|it| it.keys_estimate > 0) {
         return None;
     }
-    let other = &filled.first()?.name;
+    if let Some(importing) = exported.iter().find(|it| it.importing.is_some()) {
+        let why = format!("bucket `{}` is importing, and has no keys yet", importing.name);
+        return Some(Failure::new(Exit::Refused, "the export would be empty", why, context.suggest("ls")));
+    }
+    let other = &others.iter().find(|it| it.keys_estimate > 0)?.name;
     let why = format!("bucket `{bucket}` has no keys, but `{other}` has");
     let failure =
         Failure::new(Exit::Refused, "the export would be empty", why, context.suggest(&format!("export {other} FILE")));

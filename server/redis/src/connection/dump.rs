@@ -142,9 +142,18 @@ async fn write(
             }
         }
     }
-    if dump.as_ref().is_ok_and(|dump| dump.database.is_none())
-        && let Some(others) = name_filled_buckets(call).await?
-    {
+    let is_empty = dump.as_ref().is_ok_and(|dump| dump.database.is_none());
+    if is_empty {
+        let databases: Vec<_> = (0..DATABASES).map(bucket_of_number).collect();
+        let states = drey_io::calls::states::among(node, &databases).await?;
+        if let Some(state) = states.values().find(|state| state.import.is_some()) {
+            let bucket = &state.info.name;
+            return Err(Refusal::error(format_args!(
+                "the dump would be empty: bucket {bucket} is importing, and has no keys yet"
+            )));
+        }
+    }
+    if is_empty && let Some(others) = name_filled_buckets(call).await? {
         return Err(Refusal::error(format_args!(
             "the dump would be empty: the databases 0 to 15 have no keys, but other buckets have ({others}). `drey \
              backup save` saves all of them, and `drey export BUCKET dump.rdb` writes one as an RDB file"

@@ -43,10 +43,11 @@ pub(super) async fn move_key(call: &Call, bucket: &BucketName, arguments: &[Byte
     if target == *bucket {
         return Err(Refusal::new("ERR source and destination objects are the same"));
     }
-    // A denial halfway would leave the key in both.
+    // A denial or a refusal halfway would leave the key in both.
     for bucket in [bucket, &target] {
         call.require_or(Permission::Write, bucket, "move", |rights| rights.read_and_write.contains(key.as_bytes()))?;
     }
+    described::require_writable(call, bucket).await?;
     for _ in 0..ATTEMPTS_MAX {
         let Some(entry) = read(call, bucket, &key).await? else { return Ok(Value::Integer(0)) };
         let version = entry.version;

@@ -77,6 +77,12 @@ pub async fn state_of(call: &Call, info: BucketInfo) -> Result<BucketState, Erro
     Ok(state.unwrap_or_else(|| BucketState::plain(info)))
 }
 
+/// Fails if a bucket is importing, and so would refuse a write. The caller must have been allowed to write to it.
+pub async fn require_writable(call: &Call, bucket: &BucketName) -> Result<(), Error> {
+    let Ok(node) = call.backend().node() else { return Ok(()) };
+    states::of_bucket(node, ReadMode::Linearizable, bucket).await?.map_or(Ok(()), |state| state.check_writable())
+}
+
 /// Returns whether the time to live of a key may be a default. A cluster of an earlier format does not record that.
 pub fn had_default_ttl(call: &Call, state: &BucketState) -> bool {
     call.backend().access().format() >= FORMAT_WITH_FORKS

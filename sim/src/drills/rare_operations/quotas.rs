@@ -39,6 +39,11 @@ fn nearly_full(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         let is_listed = matches!(&listed, Reply::Buckets(found) if found.iter().any(|it| it.name == client.bucket));
         ensure("a group lists its bounded and its protected buckets", is_listed, listed)?;
     }
+    let read = ExtendedRead::States { is_of_group: false }.of(client.bucket.clone());
+    let reply = drey_core::internal::Reply::from(client.succeeds(client.read(read))?);
+    let is_described = matches!(&reply, drey_core::internal::Reply::States(states)
+        if matches!(&states[..], [state] if state.is_protected && state.info.max_bytes == Some(10_000)));
+    ensure("one read describes all aspects of a bucket", is_described, reply)?;
     client.apply([put("filling", vec![0; 9_800])])?;
     let place = client.batch([put(format!("lock\0waiter/{:037}", 0), "")]);
     let until_ms = client.world.now_ms() + EVICTED_WITHIN_MS;
