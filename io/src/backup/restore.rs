@@ -299,6 +299,7 @@ impl Restoration<'_> {
                 Part::Record(Record::Bucket(bucket)) => bucket,
                 Part::Omission(omission) if selection.new_name(&omission.bucket).is_some() => {
                     selection.check_available(&omission)?;
+                    tracing::warn!("{omission}");
                     self.omissions.push(omission);
                     continue;
                 }

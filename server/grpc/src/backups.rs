@@ -121,7 +121,8 @@ fn restored((Restored { buckets, keys }, report): (Restored, RestoreReport)) -> 
         keys,
         identities: report.identities.added,
         omitted_identities: report.identities.omitted.len() as u64,
-        omissions: report.omissions.iter().map(ToString::to_string).collect(),
+        omitted_buckets: report.omissions.iter().filter(|omission| omission.is_whole).count() as u64,
+        omitted_imports: report.omissions.iter().filter(|omission| !omission.is_whole).count() as u64,
     }
 }
 

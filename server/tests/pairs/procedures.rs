@@ -111,7 +111,9 @@ fn restore_snapshot(cluster: Cluster) -> (Cluster, String) {
         command(&home, &cluster, &format!("drop {}", state.name));
     }
     let told = command(&home, &cluster, &format!("snapshot restore {}", id["id"].as_str().unwrap()));
-    (cluster, told)
+    assert!(told.contains("leaves out 1 bucket") && told.contains("import into 3 buckets"), "{told}");
+    let logged = cluster.log(0).lines().filter(|line| line.contains("the backup")).collect();
+    (cluster, logged)
 }
 
 fn settle(cluster: &Cluster, node: usize, members: usize) {

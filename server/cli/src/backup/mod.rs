@@ -120,7 +120,7 @@ impl BackupCommand {
 
 pub(crate) fn print_restored(
     context: &mut Context,
-    RestoreResponse { buckets, keys, identities, omitted_identities, omissions }: RestoreResponse,
+    RestoreResponse { buckets, keys, identities, omitted_identities, omitted_buckets, omitted_imports }: RestoreResponse,
     started: Instant,
     as_of_ms: Option<u64>,
     notes: &[String],
@@ -138,7 +138,13 @@ pub(crate) fn print_restored(
         #[serde(skip_serializing_if = "<[_]>::is_empty")]
         notes: &'a [String],
     }
-    warn(&omissions);
+    let omissions = [
+        (omitted_buckets, "the backup leaves out", "whose first copy from etcd was not complete"),
+        (omitted_imports, "the restore does not resume the import into", "of the backup"),
+    ];
+    for (count, before, after) in omissions.into_iter().filter(|(count, ..)| *count > 0) {
+        warn(&[format!("{before} {} {after}: the node's log has the details", format_quantity(count, "bucket"))]);
+    }
     let output = &mut context.output;
     if output.is_json() {
         let [identities, omitted_identities] =

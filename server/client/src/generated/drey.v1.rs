@@ -2264,7 +2264,7 @@ pub struct RestoreOptions {
     #[prost(bool, optional, tag = "3")]
     pub identities: ::core::option::Option<bool>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RestoreResponse {
     #[prost(uint64, tag = "1")]
     pub buckets: u64,
@@ -2277,9 +2277,12 @@ pub struct RestoreResponse {
     /// asked for. The node's audit log names them.
     #[prost(uint64, tag = "4")]
     pub omitted_identities: u64,
-    /// What the archive lacks of buckets that were importing, in one sentence for each.
-    #[prost(string, repeated, tag = "5")]
-    pub omissions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The number of buckets that the archive leaves out, because their first copy from etcd was not complete.
+    #[prost(uint64, tag = "5")]
+    pub omitted_buckets: u64,
+    /// The number of restored buckets that were importing, and do not resume that. The node's log names both kinds.
+    #[prost(uint64, tag = "6")]
+    pub omitted_imports: u64,
 }
 /// Without an id, the snapshot is named after the time.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
