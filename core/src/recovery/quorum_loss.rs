@@ -54,7 +54,8 @@ pub struct RecoveredGroup {
 }
 
 /// Returns the voters among which the survivor would need a majority after a normal start. After a crash, its store may
-/// lack changes that its log has. A vote that the log adds counts at once, because the survivor may commit that by itself.
+/// lack changes that its log has. A vote that the log adds counts at once, because the survivor may commit that by
+/// itself.
 fn needed_voters(machine: &Machine, log: &GroupLog) -> Vec<NodeId> {
     let mut voters = Configuration::decode(machine.configuration()).map(|known| known.voters()).unwrap_or_default();
     for entry in log.entries.iter().filter(|entry| entry.index > machine.applied()) {

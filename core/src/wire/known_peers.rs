@@ -9,11 +9,11 @@
 //! know each other yet, one refuses the other's link. The refusal has a digest of the refusing
 //! node's incarnation, by which the other one recognizes it when it dials.
 
-use crate::released::LOST_DIRECTORY;
 use std::collections::BTreeMap;
 
 use super::handshake::{HandshakeError, Hello, PeerStatus, RefusalDuration};
 use crate::mutation::{Mutation, is_on};
+use crate::released::LOST_DIRECTORY;
 use crate::types::{Incarnation, NodeId};
 
 /// The facts about the other end of a link that are known before the handshake.

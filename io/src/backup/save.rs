@@ -41,8 +41,9 @@ impl Backup {
 }
 
 impl NodeHandle {
-    /// Starts a backup of these buckets, or of all buckets if there are no names, except those that
-    /// are being restored or lack the first copy of an import from etcd. The archive names the latter. Repeated names are ignored. A backup of all buckets also has the identities.
+    /// Starts a backup of these buckets, or of all buckets if there are no names, except those that are being restored
+    /// or lack the first copy of an import from etcd. The archive names the latter. Repeated names are ignored. A
+    /// backup of all buckets also has the identities.
     ///
     /// The node reads its own copy, which includes every write that was acknowledged before. Each
     /// bucket is consistent.

@@ -32,7 +32,8 @@ macro_rules! from_reply {
     )*};
 }
 
-/// Defines structs with the fields of variants of [`Reply`], or with a header and the fields of variants of [`Outcome`].
+/// Defines structs with the fields of variants of [`Reply`], or with a header and the fields of variants of
+/// [`Outcome`].
 macro_rules! replies {
     (@struct $enum:ident::$variant:ident, $name:ident { $($field:ident: $type:ty),* }) => {
         #[doc = concat!("See [`", stringify!($enum), "::", stringify!($variant), "`].")]
@@ -47,7 +48,8 @@ macro_rules! replies {
     (Outcome: $($name:ident = $variant:ident { $($field:ident: $type:ty),* };)*) => {$(
         replies!(@struct Outcome::$variant, $name { header: Header, $($field: $type),* });
         from_reply! {
-            $name: Reply::Keyspace { header, outcome: Outcome::$variant { $($field,)* .. } } => $name { header, $($field),* };
+            $name: Reply::Keyspace { header, outcome: Outcome::$variant { $($field,)* .. } }
+                => $name { header, $($field),* };
         }
     )*};
 }
@@ -81,7 +83,8 @@ from_reply! {
     Page: Reply::Page(page) => page;
     KeyHistory: Reply::KeyHistory(history) => history;
     Vec<Option<HistoryInfo>>: Reply::Histories(histories) => histories;
-    HistoryInfo: Reply::Histories(mut histories) if matches!(histories[..], [Some(_)]) => histories.remove(0).unwrap_or_default();
+    HistoryInfo: Reply::Histories(mut histories) if matches!(histories[..], [Some(_)])
+        => histories.remove(0).unwrap_or_default();
     Vec<BucketState>: Reply::States(states) => states;
     Vec<BucketInfo>: Reply::Buckets(buckets) => buckets;
     BucketInfo: Reply::Buckets(mut buckets) if buckets.len() == 1 => buckets.remove(0);

@@ -1,7 +1,7 @@
 //! Requests that name the type of their reply. Nothing here is promised to other programs.
 //!
-//! A shard takes any operation, and returns any [`Reply`]. Each struct here has the fields of the operation with the same
-//! name, and [`Request::send`] returns the one kind of reply that this operation gets.
+//! A shard takes any operation, and returns any [`Reply`]. Each struct here has the fields of the operation with the
+//! same name, and [`Request::send`] returns the one kind of reply that this operation gets.
 
 use bytes::Bytes;
 use drey_core::internal::{BucketState, Command, Entry, Operation, Page, ReadOp, Reply, Write};
@@ -92,7 +92,8 @@ macro_rules! wrapped_requests {
 }
 
 requests! { Write:
-    Put { key: Key, value: Bytes, ttl_ms: Option<u64>, condition: Option<Condition>, return_previous: bool } -> PutReply;
+    Put { key: Key, value: Bytes, ttl_ms: Option<u64>, condition: Option<Condition>, return_previous: bool }
+        -> PutReply;
     Delete { key: Key, condition: Option<Condition>, return_previous: bool } -> DeleteReply;
     Expire { key: Key, ttl_ms: Option<u64>, condition: Option<Condition> } -> ExpireReply;
     DeleteRange { range: KeyRange, return_keys: bool, in_steps: bool } -> DeleteRangeReply;
@@ -111,7 +112,8 @@ requests! { ReadOp:
     GetMany { bucket: BucketName, keys: Vec<Key>; bytes_max } -> Vec<Option<Entry>>;
     GetAt { bucket: BucketName, keys: Vec<Key>, at: Moment; bytes_max } -> EntriesAtReply;
     Scan { bucket: BucketName, range: KeyRange, limit: u64, reverse: bool, keys_only: bool } -> Page;
-    KeyHistory { bucket: BucketName, key: Key, before: Option<Version>, limit: u64; bytes_max } -> operation::KeyHistory;
+    KeyHistory { bucket: BucketName, key: Key, before: Option<Version>, limit: u64; bytes_max }
+        -> operation::KeyHistory;
     Histories { bucket: BucketName, buckets: Vec<BucketName>; bytes_max } -> Vec<Option<HistoryInfo>>;
     Functions { bucket: BucketName } -> Option<Entry>;
     States { bucket: BucketName, is_of_group: bool } -> Vec<BucketState>;

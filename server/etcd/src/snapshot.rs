@@ -119,9 +119,9 @@ async fn refuse_empty(Keyspace { call, name }: Keyspace<'_>) -> Served<()> {
     }
     let Some(others) = name_filled_buckets(call).await? else { return Ok(()) };
     let why = format!(
-        "the snapshot would be empty: this user's keyspace `{name}` has no keys, but other buckets have ({others}). `drey \
-         backup save` saves all of them; for another keyspace in etcd's format, log in with a token that has only the \
-         grant KEYSPACE:admin"
+        "the snapshot would be empty: this user's keyspace `{name}` has no keys, but other buckets have ({others}). \
+         `drey backup save` saves all of them; for another keyspace in etcd's format, log in with a token that has \
+         only the grant KEYSPACE:admin"
     );
     Err(Failure::new(Code::FailedPrecondition, why))
 }

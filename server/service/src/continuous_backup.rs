@@ -1,5 +1,7 @@
 //! The setting of the continuous backup. It only changes after the members have tried the place.
 
+use std::sync::Arc;
+
 use drey_backup::{ObjectError, Place, Probe, PublicKeys};
 use drey_client::proto::{CheckBackupPlaceRequest, RecordVerificationRequest, SetBackupRequest, SetBackupResponse};
 use drey_core::Error;
@@ -13,7 +15,6 @@ use drey_io::calls::buckets::join_all;
 use drey_io::calls::requests::{FromReply, MembersReply};
 use drey_io::internal::state_of;
 use drey_io::runtime;
-use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 use crate::Backend;
@@ -24,7 +25,8 @@ use crate::members::Administration;
 const KEEP_DEFAULT_MS: u64 = 7 * 24 * 3_600_000;
 const FAILURE_CHARS_MAX: usize = 300;
 
-/// The places for a node's checks of backup destinations. Each has a thread, which waits for as long as the store hangs.
+/// The places for a node's checks of backup destinations. Each has a thread, which waits for as long as the store
+/// hangs.
 struct Tries(Arc<Semaphore>);
 
 impl Default for Tries {

@@ -1,8 +1,8 @@
 //! The table of feature pairs: each state of a bucket meets each thing that can happen to a bucket.
 //!
-//! `states.rs` brings a bucket into a state, and probes how it behaves. `writes.rs` and `procedures.rs` have the events.
-//! `table.txt` has the expected outcome of each pair. A new feature adds a state or an event, and then fails these tests
-//! until it has its cells.
+//! `states.rs` brings a bucket into a state, and probes how it behaves. `writes.rs` and `procedures.rs` have the
+//! events. `table.txt` has the expected outcome of each pair. A new feature adds a state or an event, and then fails
+//! these tests until it has its cells.
 
 mod details;
 mod procedures;

@@ -120,7 +120,7 @@ impl BackupCommand {
 
 pub(crate) fn print_restored(
     context: &mut Context,
-    RestoreResponse { buckets, keys, identities, omitted_identities, omitted_buckets, omitted_imports }: RestoreResponse,
+    response: RestoreResponse,
     started: Instant,
     as_of_ms: Option<u64>,
     notes: &[String],
@@ -138,6 +138,7 @@ pub(crate) fn print_restored(
         #[serde(skip_serializing_if = "<[_]>::is_empty")]
         notes: &'a [String],
     }
+    let RestoreResponse { buckets, keys, identities, omitted_identities, omitted_buckets, omitted_imports } = response;
     let omissions = [
         (omitted_buckets, "the backup leaves out", "whose first copy from etcd was not complete"),
         (omitted_imports, "the restore does not resume the import into", "of the backup"),

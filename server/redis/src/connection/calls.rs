@@ -1,7 +1,6 @@
 //! `SLOWLOG` and `MONITOR`. Both show the calls of all nodes and all protocols, on the buckets that the client may
 //! read.
 
-use crate::node_state::NodeState;
 use std::cmp::Reverse;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -23,6 +22,7 @@ use crate::commands::integer;
 use crate::commands::{Command, Invocation};
 use crate::databases::database_of;
 use crate::extension::{ask, question};
+use crate::node_state::NodeState;
 use crate::questions::{Answer, Position, Question, Topic};
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
