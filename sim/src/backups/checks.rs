@@ -109,15 +109,28 @@ impl Backups {
         plan: &Plan,
         until: Until,
     ) -> Result<(Position, u64), Violation> {
+        let (replay, _) = self.replay(objects, group, plan, until)?;
+        let hash = replay.machine().hash_for_backups(replay.store());
+        Ok((replay.position(), hash.map_err(|error| Violation::new(SAME_STATE, format!("group {group}: {error}")))?))
+    }
+
+    /// Returns the replay of a plan, and whether it has arrived before the plan ended.
+    fn replay(
+        &self,
+        objects: &Plain,
+        group: GroupId,
+        plan: &Plan,
+        until: Until,
+    ) -> Result<(Replay<MemoryStore>, bool), Violation> {
         let failed = |error: &dyn std::fmt::Display| Violation::new(SAME_STATE, format!("group {group}: {error}"));
         let mut replay = Replay::new(MemoryStore::new(), self.folder(group), until).map_err(|error| failed(&error))?;
         for name in &plan.objects {
             let content = self.own(objects).get(name).map_err(|error| failed(&error))?;
             if replay.add(name, content).map_err(|error| failed(&error))?.is_break() {
-                break;
+                return Ok((replay, true));
             }
         }
-        Ok((replay.position(), replay.machine().hash_for_backups(replay.store()).map_err(|error| failed(&error))?))
+        Ok((replay, false))
     }
 
     /// Restores from any base to an index that a leader has had.
@@ -177,7 +190,12 @@ impl Backups {
         let present = &self.store.present;
         let located = self.inventory(present, group).locate(&self.own(present), time_ms).expect("it has no faults");
         let Ok(Located { plan, until, step: None }) = located else { return Ok(()) };
-        let (found, _) = self.restore(present, group, &plan, until.clone())?;
+        let (replay, has_arrived) = self.replay(present, group, &plan, until.clone())?;
+        // A restore fails then, and names what is missing.
+        if plan.missing.is_some() && !has_arrived {
+            return Ok(());
+        }
+        let found = replay.position();
         let mut later = self.applied_ms.range((group, found)..).take_while(|((of, _), _)| *of == group);
         let skipped = later.find(|((_, at), applied_ms)| {
             at.index > found.index
