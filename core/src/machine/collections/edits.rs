@@ -152,7 +152,7 @@ impl Applier<'_> {
         let clock = Clock { now_ms: self.machine.clock_ms(), hidden_ms: target.hidden_ms };
         let mut hash = Collection::open(opened.head.clone(), self.pages(target.data_version));
         hash.clock = clock;
-        Ok(hash.count_expired()?)
+        hash.count_expired()
     }
 
     pub(in crate::machine) fn rename_collection(

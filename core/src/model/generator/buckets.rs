@@ -67,6 +67,11 @@ impl Generator<'_> {
         }
     }
 
+    /// Sets a quota that a few changes of the history exceed.
+    pub(super) fn tight_quota(&self) -> Write {
+        Write::SetLimits(LimitsChange::new(None, Some(self.dice.pick(&[2, 8])), None))
+    }
+
     pub(super) fn compaction(&self) -> Write {
         match self.dice.one_in(3) {
             true => Write::Keyspace(KeyspaceWrite::Compact { to: self.version() }),

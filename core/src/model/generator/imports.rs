@@ -43,8 +43,11 @@ impl Generator<'_> {
         let import = self.judge.model.import_of_keyspace(&self.name).filter(|_| !self.dice.one_in(10));
         let has_all_keys = import.map(|import| import.complete.is_some());
         let version = Version(self.about(self.judge.model.version_of(&self.name).0).max(1));
+        let begin = || ImportStep::Begin { version: Version(version.0 + self.dice.below(3)), created_ms: 7 };
+        let is_protected = self.bucket().is_some_and(|bucket| bucket.protection.is_some());
         let step = match (has_all_keys, self.dice.below(8)) {
-            (None, 0..=5) => ImportStep::Begin { version: Version(version.0 + self.dice.below(3)), created_ms: 7 },
+            (None, 0..=5) => begin(),
+            (Some(true), 1 | 2) if is_protected => begin(),
             (_, 6) => ImportStep::Leases(
                 self.dice.several(1, 2, || Lease::new(self.lease_id(), 1_000, self.dice.pick(&[1, 1_000]))),
             ),

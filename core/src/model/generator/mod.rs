@@ -104,7 +104,13 @@ impl<'a> Generator<'a> {
             return if self.bucket().is_none() && !self.dice.one_in(3) { self.creation() } else { self.any_write() };
         };
         match &bucket.history {
-            _ if self.judge.model.import_of_keyspace(&self.name).is_some() => self.import_from_etcd(),
+            _ if self.judge.model.import_of_keyspace(&self.name).is_some() => {
+                if bucket.protection.is_none() && self.dice.one_in(6) {
+                    Write::Protect { is_protected: true }
+                } else {
+                    self.import_from_etcd()
+                }
+            }
             _ if bucket.import.is_some() => self.import_from_redis(),
             _ if bucket.protection.is_some() && self.dice.one_in(6) => self.emptying(),
             Some(history) if (history.replaying.is_some() || !history.gaps.is_empty()) && self.dice.one_in(5) => {
@@ -112,7 +118,8 @@ impl<'a> Generator<'a> {
             }
             Some(history) if history.replaying.is_some() => self.replay(),
             // A new TTL adds nothing to a bucket, so it passes the leader even if the history is full.
-            Some(_) if bucket.max_bytes.is_some() && self.dice.one_in(4) => self.new_ttl(),
+            Some(_) if bucket.max_bytes.is_some() && self.dice.one_in(3) => self.new_ttl(),
+            Some(history) if history.bytes > 0 && !history.yields() && self.dice.one_in(16) => self.tight_quota(),
             Some(_) if self.dice.one_in(3) => self.key_write(),
             Some(_) => self.keyspace_write(),
             None if bucket.keys.is_empty() && self.dice.one_in(4) => self.replay(),

@@ -13,7 +13,7 @@ use crate::model::state::{Answer, Event};
 use crate::operation::HistoryInfo;
 use crate::operation::key_uses::{Keys, UsesKeys};
 use crate::operation::keyspace::KeyspaceWrite;
-use crate::wire::format::FORMAT_WITH_BOUNDS;
+use crate::wire::format::{FORMAT_WITH_BOUNDS, corrections};
 
 /// No limit on sizes is lower than this, except those of a logged round.
 pub(super) const LARGE_BYTES: usize = 256 << 10;
@@ -91,8 +91,9 @@ impl Model {
         self.state.version = self.state.version.of_next_epoch();
         let version = self.state.version;
         for name in self.names() {
-            let is_importing = self.import_of_keyspace(&name).is_some();
-            if !is_importing && let Ok(history) = self.history_mut(&name) {
+            let skips_later =
+                self.import_of_keyspace(&name).is_some() && self.format >= corrections::RECOVERY_SKIPS_ALL_INDEXES;
+            if !skips_later && let Ok(history) = self.history_mut(&name) {
                 history.skip_to(version);
             }
         }
