@@ -120,7 +120,7 @@ impl Backend for Instrumented {
     async fn call(&self, operation: Operation, timeout_ms: u64) -> Result<Reply, Error> {
         let _waiting = Waiting::new(&self.controls);
         match &operation {
-            Operation::Read(_, _, ReadOp::Get { key, .. }) => {
+            Operation::Read(_, _, ReadOp::GetUpTo { key, .. }) => {
                 let key = std::str::from_utf8(key.as_bytes()).unwrap_or_default();
                 if key == HANGS {
                     runtime::sleep(Duration::from_millis(timeout_ms)).await;
