@@ -70,7 +70,7 @@ def create_credentials(directory):
 class ApiServer:
     """A running kube-apiserver. The keyword arguments of a call are its query."""
 
-    def __init__(self, cleanup, directory, name, *options):
+    def __init__(self, cleanup, directory, name, *options, is_issuer=False):
         self.cleanup, self.directory, self.name = cleanup, directory, name
         (port,) = free_ports(1)
         self.url = f"https://127.0.0.1:{port}"
@@ -80,7 +80,8 @@ class ApiServer:
             "kube-apiserver", "--bind-address=127.0.0.1", f"--secure-port={port}", f"--advertise-address={SUBNET}.254",
             f"--tls-cert-file={self.certificate}", f"--tls-private-key-file={key}", "--authorization-mode=RBAC",
             f"--token-auth-file={directory}/tokens", "--service-cluster-ip-range=198.19.0.0/24",
-            "--service-account-issuer=test", f"--service-account-key-file={key}",
+            f"--service-account-issuer={self.url if is_issuer else 'test'}",
+            f"--service-account-jwks-uri={self.url}/openid/v1/jwks", f"--service-account-key-file={key}",
             f"--service-account-signing-key-file={key}", *options])
 
     def until_ready(self):

@@ -1,6 +1,10 @@
 """Sends all calls of all protocols with a grant on one prefix. Nothing outside it may show or change.
 
 The calls and their arguments come from the descriptions of the protocols, so a new call is walked, too.
+
+usage: prefix_walk.py [jwt]
+
+With `jwt`, the caller has the token of an identity provider instead of a stored one.
 """
 
 import base64
@@ -10,6 +14,7 @@ import json
 import random
 import socket
 import subprocess
+import sys
 import threading
 import urllib.parse
 from collections import Counter
@@ -18,6 +23,7 @@ import etcd_calls
 from cluster import PROGRAM, Cluster
 from google.protobuf import message_factory
 from harness import check, note, run_scenario
+from jwt_issuer import create_issuer
 from polling import poll
 from resp import Connection
 from service import CHANNEL_OPTIONS, generate_stubs, grpc
@@ -25,7 +31,7 @@ from service import CHANNEL_OPTIONS, generate_stubs, grpc
 # All foreign values have it, and the names of those foreign keys that no request has.
 SECRET = "Q" * 12
 FORMS_OF_SECRET = [b"Q" * 6, base64.b64encode(b"Q" * 6)]
-BUCKETS = ["default", "past", "etcd"]
+BUCKETS = ["default", "past", "etcd", "consul"]
 CREATORS = {"string": "SET {} {}", "list": "RPUSH {} {}", "hash": "HSET {} 1 {}", "set": "SADD {} {}",
             "sorted-set": "ZADD {} 1 {}", "geo": "GEOADD {} 1 1 {}", "stream": "XADD {} 1-1 1 {}"}
 BOUNDS = ["in/string", "in/string", "in/list", "in/", "in0", "in", "out/string", "out/hash", "z", "\0", ""]
@@ -46,10 +52,16 @@ class Scene:
         etcd = etcd_calls.Calls(self.address)
         etcd("LeaseGrant", ID=1, TTL=3_600)
         etcd("Put", key=f"leased{SECRET}".encode(), value=SECRET.encode(), lease=1)
+        self.drey("create", "consul", "--history", "1h")
         self.root = self.drey("token", "create", "root", "--admin")
         (directory / "token").write_text(self.root)
         self.login = ["--token-file", directory / "token"]
-        self.token = self.drey("token", "create", "tenant", *(f"--grant={name}/in/*:write" for name in BUCKETS))
+        grants = [f"--grant={name}/in/*:write" for name in BUCKETS]
+        if sys.argv[1:] == ["jwt"]:
+            self.drey("role", "create", "tenant", *grants)
+            self.token = create_issuer(self.drey, directory, "tenant")
+        else:
+            self.token = self.drey("token", "create", "tenant", *grants)
         self.admin = self.redis(self.root)
         for prefix in ("out/", f"a{SECRET}", f"in0{SECRET}"):
             self.fill(prefix, SECRET)
@@ -187,6 +199,37 @@ def walk_rest(scene):
                 scene.inspect(f"{method} {path}", (target, body), headers + reply, status // 100 == 2)
 
 
+def walk_consul(scene):
+    def call(method, path, body=None):
+        status, headers, reply = fetch(scene, method, f"/v1/{path}", body and json.dumps(body))
+        area = path.split("/")[0]
+        scene.inspect(f"consul {method} {area}", (path, body), headers + reply, status == 200)
+        return status == 200 and reply
+
+    as_root = {"X-Consul-Token": scene.root}
+    with contextlib.closing(http.client.HTTPConnection(scene.address)) as connection:
+        connection.request("PUT", "/v1/session/create", json.dumps({"Name": SECRET, "Behavior": "delete"}), as_root)
+        foreign = json.load(connection.getresponse())["ID"]
+        connection.request("PUT", f"/v1/kv/locked{SECRET}?acquire={foreign}", SECRET, as_root)
+        assert json.load(connection.getresponse())
+    before = scene.foreign_state()
+    keys = [key for key in BOUNDS if key != "\0"]
+    verbs = ["set", "cas", "lock", "unlock", "get", "get-tree", "get-or-empty", "check-index", "check-session",
+             "check-not-exists", "delete", "delete-tree", "delete-cas"]
+    for _ in range(10 * TRIES):
+        session = chance.choice([foreign, json.loads(call("PUT", "session/create", {"TTL": "10s"}))["ID"]])
+        options = ["recurse", "keys", "raw", "stale", "separator=/", "cas=0", "flags=1", "index=1&wait=1ms",
+                   f"acquire={session}", f"release={session}"]
+        query = "&".join(chance.sample(options, chance.randrange(3)))
+        call(chance.choice(["GET", "PUT", "DELETE"]), f"kv/{chance.choice(keys)}?{query}")
+        call("PUT", "txn", [{"KV": {"Verb": chance.choice(verbs), "Key": chance.choice(keys), "Session": session,
+                                    "Index": chance.choice([0, 1])}} for _ in range(chance.choice([1, 2]))])
+        call(*chance.choice([("GET", "session/list"), ("GET", f"session/info/{session}"), ("GET", "session/node/n1"),
+                             ("PUT", f"session/renew/{session}"), ("PUT", f"session/destroy/{session}"),
+                             ("GET", "agent/self")]))
+    check(scene.foreign_state() == before, "no call of Consul's API has changed a foreign key")
+
+
 def plain(reply):
     kind, content = reply
     if kind == "%":
@@ -257,15 +300,17 @@ def script(cleanup, directory):
     walk_grpc(scene, etcd_calls.methods().values())
     walk_rest(scene)
     walk_redis(scene)
+    check(before[0] and scene.foreign_state() == before, "no foreign key, no bucket and no grant has changed")
+    walk_consul(scene)
     for line, parts in heard.items():
         scene.inspect(line, line, b"".join(parts), any(b"in/string" in part for part in parts))
 
     for leak in scene.leaks[:10]:
         note(leak)
     check(not scene.leaks, f"none of {len(scene.served)} calls shows a foreign name or value")
-    check(before[0] and scene.foreign_state() == before, "no foreign key, no bucket and no grant has changed")
     usual = [*(f"drey.v1.Kv/{name}" for name in ("Get", "Put", "Batch", "Scan", "KeyHistory")),
              *(f"etcdserverpb.KV/{name}" for name in ("Range", "Put", "Txn")), "get /v1/buckets/{bucket}/keys",
+             "consul GET kv", "consul PUT kv", "consul PUT txn",
              "get", "hgetall", "keys", "PSUBSCRIBE __key*", "CLIENT TRACKING ON BCAST"]
     refused = [name for name in usual if not scene.served[name]]
     check(not refused, f"calls within the prefix are served; exceptions: {refused}")

@@ -117,7 +117,9 @@ pub mod transaction {
 /// What only drey's own server needs. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::auth::admission::{trusts_all_server_certificates, unstored_admissions};
     pub use crate::auth::last_uses::{LastUses, UseTimes};
+    pub use crate::auth::process_settings::AuthSettings;
     pub use crate::backup::{LedGroup, RestoreReport, RestoredIdentities, Shipped, WithIdentities};
     pub use crate::extension::extend_with;
     pub use crate::files::disk_probe::does_disk_hang;
@@ -143,6 +145,11 @@ pub mod internal {
     /// Returns the rules by which a node admits clients now.
     pub fn access_rules(node: &crate::NodeHandle) -> crate::AccessRules {
         node.shared.access_rules(node.shared.roster.is_current())
+    }
+
+    /// Returns whether a certificate can authenticate a client of a node.
+    pub fn verifies_certificates(node: &crate::NodeHandle) -> bool {
+        node.shared.trust.verifies_certificates()
     }
 
     /// Returns which groups a node can serve now.

@@ -31,6 +31,8 @@
 //! Numbers are little-endian. Times are in milliseconds since 1970. The parts in brackets exist if
 //! their flag is set: bit 0 for the time to live, bit 1 for the maximum size.
 //!
+//! Since data format 19, `identities` and `users` end with the revoked names, as `system::revoked` describes.
+//!
 //! The order is: source, perhaps `identities`, then for each bucket `bucket`, any number of `history`
 //! and then of `entries` and `collections`, perhaps `functions`, `protection` and `limits`, `end of bucket`, and
 //! finally `end`.

@@ -317,7 +317,11 @@ fn source(payload: Bytes) -> Result<Source, DecodeError> {
 
 fn identities(kind: u8, payload: Bytes) -> Result<Identities, DecodeError> {
     let take = if kind == USERS { Identities::take_records } else { Identities::take };
-    let identities = take(&mut Cursor::new(payload))?;
+    let mut input = Cursor::new(payload);
+    let mut identities = take(&mut input)?;
+    if input.remaining() > 0 {
+        identities.take_revoked_names(&mut input)?;
+    }
     let are_valid = identities.records().all(|record| record.validate().is_ok())
         && (kind == USERS || identities.iter().all(|identity| identity.validate().is_ok()));
     are_valid.then_some(identities).ok_or(DecodeError("an identity is invalid"))

@@ -48,6 +48,7 @@ impl Writer {
     pub fn identities(&mut self, identities: &Identities) -> Bytes {
         let mut payload = Vec::new();
         identities.encode(&mut payload);
+        identities.encode_revoked_names(&mut payload);
         self.block(if identities.has_records() { USERS } else { IDENTITIES }, &payload)
     }
 

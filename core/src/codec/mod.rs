@@ -223,7 +223,7 @@ impl<T: Codec> Codec for Option<T> {
 }
 
 /// The last field of a record, which a later format has added. Without a value, it has no bytes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Trailing<T>(pub Option<T>);
 
 impl<T: Codec> Codec for Trailing<T> {

@@ -43,7 +43,7 @@ kinds! {
     Compact = Write::Compact { .. } => [NoBucket, Importing, NoHistory, Compacted, FutureVersion, Restoring],
     Replay = Write::Replay { .. } => [NoBucket, Importing, BadReplay],
     CreateKeyspace = Write::Keyspace(KeyspaceWrite::Create { .. } | KeyspaceWrite::CreateYielding { .. }) => [
-        Importing, NoHistory
+        Importing, NoHistory, HistoryWithCollections
     ],
     CompactKeyspace = Write::Keyspace(KeyspaceWrite::Compact { .. }) => [
         NoBucket, Importing, NoHistory, Compacted, FutureVersion, Restoring

@@ -15,6 +15,7 @@ pub mod keyspace;
 pub(crate) mod needs;
 mod owner;
 mod read;
+mod read_keys;
 pub(crate) mod replication;
 mod reply;
 mod request;

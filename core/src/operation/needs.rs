@@ -73,6 +73,58 @@ impl Write {
         }
     }
 
+    /// Returns whether the write grants, renews or revokes a lease, and deletes no key beyond those that it names.
+    pub fn concerns_only_a_lease(&self) -> bool {
+        use KeyspaceWrite as Of;
+        matches!(self, Write::Keyspace(Of::Grant { .. } | Of::Renew { .. } | Of::RevokeWithin { .. }))
+    }
+
+    /// Returns whether the write can leave its bucket with another maximum size, or with data that the maximum has not
+    /// checked. If the quota is bound, only an administrator of the cluster may send it.
+    pub fn can_escape_quota(&self) -> bool {
+        use KeyspaceWrite as Of;
+        match self {
+            Write::SetLimits(change) => change.max_bytes.is_some(),
+            Write::CreateBucket { .. }
+            | Write::CreateWithHistory { .. }
+            | Write::DropBucket { .. }
+            | Write::RenameBucket { .. }
+            | Write::Replay { .. }
+            | Write::Replicate { .. }
+            | Write::Keyspace(Of::Create { .. } | Of::CreateYielding { .. } | Of::Import { .. }) => true,
+            Write::Load { is_restore, .. } => *is_restore,
+            Write::System(_)
+            | Write::SetBackup { .. }
+            | Write::ChangeBackup(_)
+            | Write::ChangeAccess(_)
+            | Write::Protect { .. }
+            | Write::Evict { .. }
+            | Write::SkipVersions { .. }
+            | Write::SetHistory { .. }
+            | Write::Compact { .. }
+            | Write::Put { .. }
+            | Write::Delete { .. }
+            | Write::Expire { .. }
+            | Write::DeleteRange { .. }
+            | Write::Batch { .. }
+            | Write::Txn { .. }
+            | Write::OpenSession
+            | Write::Transaction(_)
+            | Write::Edits(_)
+            | Write::LoggedRound(_)
+            | Write::SetFunctions { .. }
+            | Write::Keyspace(
+                Of::Compact { .. }
+                | Of::Transaction { .. }
+                | Of::Grant { .. }
+                | Of::GrantSession { .. }
+                | Of::Renew { .. }
+                | Of::Revoke { .. }
+                | Of::RevokeWithin { .. },
+            ) => false,
+        }
+    }
+
     /// Returns the permission that the write needs for its bucket. None: it has no bucket, and only an
     /// administrator of the cluster can send it.
     pub fn permission(&self) -> Option<Permission> {

@@ -40,7 +40,7 @@ impl Members {
 
     pub(crate) fn create_identity(&mut self, identity: &Identity, only_first: bool) -> Result<(), Error> {
         if self.format >= FORMAT_WITH_BOUNDS {
-            self.revoked.check_room(identity, &self.identities)?;
+            self.identities.revoked_names.check_room(identity, &self.identities)?;
         }
         self.changes += u64::from(self.identities.create(identity, only_first)?);
         Ok(())
@@ -52,7 +52,7 @@ impl Members {
         if let Some(identity) = identity
             && self.format >= FORMAT_WITH_BOUNDS
         {
-            self.revoked.insert(&identity);
+            self.identities.remember(&identity);
         }
         Ok(())
     }

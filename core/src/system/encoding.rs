@@ -29,7 +29,6 @@ use bytes::{BufMut, Bytes};
 use crate::codec::{Codec, Cursor, DecodeError, known_flags};
 use crate::limits::{GROUPS_MAX, MEMBERS_MAX, REMOVED_MEMBERS_MAX};
 use crate::system::access::Record;
-use crate::system::revoked::RevokedNames;
 use crate::system::{Identities, Member, Members, Vote};
 use crate::types::{GroupId, Incarnation, NodeId};
 
@@ -57,7 +56,7 @@ impl Members {
             _ if self.backup_state != Default::default() => FORMAT_WITHOUT_ROLES,
             _ if self.backup.is_some() => FORMAT_WITHOUT_BACKUP_STATE,
             _ if self.identities.is_empty() => FORMAT_WITHOUT_IDENTITIES,
-            _ if self.revoked.is_empty() => FORMAT_WITHOUT_REVOKED,
+            _ if self.identities.revoked_names.is_empty() => FORMAT_WITHOUT_REVOKED,
             _ => FORMAT_WITHOUT_BACKUP,
         };
         out.put_u8(format);
@@ -76,7 +75,7 @@ impl Members {
             self.identities.encode(&mut out);
         }
         if format >= FORMAT_WITHOUT_BACKUP {
-            self.revoked.encode(&mut out);
+            self.identities.encode_revoked_names(&mut out);
         }
         if format >= FORMAT_WITHOUT_BACKUP_STATE {
             self.backup.put(&mut out);
@@ -147,7 +146,7 @@ impl Members {
                 if format == FORMAT { Identities::take_records(input) } else { Identities::take(input) }?;
         }
         if format >= FORMAT_WITHOUT_BACKUP {
-            members.revoked = RevokedNames::take(input)?;
+            members.identities.take_revoked_names(input)?;
         }
         if format >= FORMAT_WITHOUT_BACKUP_STATE {
             members.backup = Codec::take(input, 0)?;

@@ -9,7 +9,6 @@ use crate::error::Error;
 use crate::limits::{ADDRESS_BYTES_MAX, NODE_NAME_BYTES_MAX};
 use crate::placement::SYSTEM_GROUP;
 use crate::sorted::SortedMap;
-use crate::system::revoked::RevokedNames;
 use crate::system::{BackupSetting, BackupState, Identities};
 use crate::types::{GroupId, Incarnation, NodeId};
 use crate::wire::format::FORMAT_OLDEST;
@@ -76,7 +75,6 @@ pub struct Members {
     /// The cluster's format; 0 until it is raised for the first time.
     pub(super) format: u16,
     pub(super) identities: Identities,
-    pub(super) revoked: RevokedNames,
     pub(super) backup: Option<Box<BackupSetting>>,
     pub(super) backup_state: BackupState,
     /// Whether some members are known only from a peer. Not stored.
@@ -132,7 +130,8 @@ impl Members {
 
     /// Whether an identity has this name, or had it until it was revoked in format 17 or later.
     pub fn has_or_had_identity(&self, name: &str) -> bool {
-        !self.identities.is_empty() && (self.identities.get(name).is_some() || self.revoked.contains(name))
+        !self.identities.is_empty()
+            && (self.identities.get(name).is_some() || self.identities.revoked_names.contains(name))
     }
 
     /// Returns all members in the order of their ids.

@@ -6,11 +6,12 @@
 //! ```
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use bytes::BufMut;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::codec::{Cursor, DecodeError};
+use crate::codec::{Codec, Cursor, DecodeError};
 use crate::error::Error;
 use crate::sorted::SortedSet;
 use crate::system::{Identities, Identity};
@@ -32,7 +33,7 @@ impl RevokedNames {
         self.certificates.is_empty() && self.tokens.is_empty()
     }
 
-    pub(super) fn contains(&self, name: &str) -> bool {
+    pub(crate) fn contains(&self, name: &str) -> bool {
         let hash = xxh3_64(name.as_bytes());
         self.certificates.contains(&hash) || self.tokens.contains(&hash)
     }
@@ -63,17 +64,59 @@ impl RevokedNames {
         Ok(())
     }
 
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+    /// Adds the names of another cluster. Fails if the names of certificates do not fit.
+    pub(super) fn merge(&mut self, other: &RevokedNames) -> Result<(), Error> {
+        self.certificates.extend(other.certificates.iter().copied());
+        let known: SortedSet<u64> = self.tokens.iter().copied().collect();
+        self.tokens.extend(other.tokens.iter().filter(|hash| !known.contains(hash)));
+        self.tokens.drain(..self.tokens.len().saturating_sub(TOKENS_MAX));
+        if self.certificates.len() > CERTIFICATES_MAX {
+            return Err(Error::QuotaExceeded(format!(
+                "with the revoked names of the backup, certificates would have had more than {CERTIFICATES_MAX} names"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Splits the names into parts that each fit into one write.
+    pub(super) fn parts(&self) -> impl Iterator<Item = RevokedNames> {
+        let certificates: Vec<u64> = self.certificates.iter().copied().collect();
+        let part = |hashes: &[u64]| RevokedNames { certificates: hashes.iter().copied().collect(), ..Self::default() };
+        let mut parts: Vec<_> = certificates.chunks(TOKENS_MAX).map(part).collect();
+        parts.push(RevokedNames { tokens: self.tokens.clone(), ..Self::default() });
+        parts.into_iter().filter(|part| !part.is_empty())
+    }
+
+    pub(super) fn remove(&mut self, name: &str) {
+        let hash = xxh3_64(name.as_bytes());
+        self.certificates.remove(&hash);
+        self.tokens.retain(|other| *other != hash);
+    }
+}
+
+impl Identities {
+    /// Remembers the name of a user that is gone.
+    pub(super) fn remember(&mut self, identity: &Identity) {
+        Arc::make_mut(&mut self.revoked_names).insert(identity);
+    }
+}
+
+impl Codec for RevokedNames {
+    fn put(&self, out: &mut Vec<u8>) {
         out.put_u16_le(self.certificates.len() as u16);
         self.certificates.iter().for_each(|hash| out.put_u64_le(*hash));
         out.put_u16_le(self.tokens.len() as u16);
         self.tokens.iter().for_each(|hash| out.put_u64_le(*hash));
     }
 
-    pub(super) fn take(input: &mut Cursor) -> Result<RevokedNames, DecodeError> {
+    fn take(input: &mut Cursor, _: usize) -> Result<RevokedNames, DecodeError> {
         let certificates = (0..input.u16()?).map(|_| input.u64()).collect::<Result<_, _>>()?;
         let tokens = (0..input.u16()?).map(|_| input.u64()).collect::<Result<_, _>>()?;
         Ok(RevokedNames { certificates, tokens })
+    }
+
+    fn encoded_len(&self) -> usize {
+        2 * size_of::<u16>() + size_of::<u64>() * (self.certificates.len() + self.tokens.len())
     }
 }
 

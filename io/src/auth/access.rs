@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use drey_core::system::{Identities, Members};
 
+use super::admission::KnownCertificates;
 use super::last_uses::LastUses;
+use crate::node::program_state::{ProgramState, state_in};
 
 /// Whether clients may call without authenticating.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -42,6 +44,8 @@ pub struct AccessRules {
     pub is_certain: bool,
     pub(crate) has_caught_up: bool,
     pub(crate) last_uses: Arc<LastUses>,
+    pub(crate) known_certificates: Option<Arc<KnownCertificates>>,
+    pub(crate) program_state: Arc<ProgramState>,
     pub(crate) members: Arc<Members>,
 }
 
@@ -78,6 +82,18 @@ impl AccessRules {
             && !self.requires_certificates
             && self.identities().is_empty()
             && !self.identities().has_records()
+    }
+
+    /// Returns whether a server certificate with this name can have the rights of a member.
+    #[doc(hidden)]
+    pub fn admits(&self, certificate_name: &str) -> bool {
+        self.known_certificates.as_ref().is_none_or(|known| known.admits(&self.members, certificate_name))
+    }
+
+    /// Returns the same value as [`state_of`](crate::internal::state_of) does for the node of these rules.
+    #[doc(hidden)]
+    pub fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        state_in(&self.program_state)
     }
 
     #[doc(hidden)]

@@ -43,15 +43,22 @@ impl LastUses {
 
     /// Returns the latest times of all members in reach.
     pub async fn of_cluster(node: &NodeHandle) -> UseTimes {
+        LastUses::of_members(node).await.0
+    }
+
+    /// Like [`LastUses::of_cluster`]. Also returns whether all members have answered.
+    pub async fn of_members(node: &NodeHandle) -> (UseTimes, bool) {
         let mut all = LastUses::of(node).times();
-        for mut answer in node.ask_members(|| QUESTION.into()).await.unwrap_or_default() {
+        let answers = node.ask_members(|| QUESTION.into()).await.unwrap_or_default();
+        let is_complete = answers.len() + 1 >= node.shared.roster.members().iter().count();
+        for mut answer in answers {
             while let Ok(id) = answer.try_get_u64()
                 && let Ok(at_ms) = answer.try_get_u64()
             {
                 all.entry(id).and_modify(|known_ms| *known_ms = at_ms.max(*known_ms)).or_insert(at_ms);
             }
         }
-        all
+        (all, is_complete)
     }
 
     /// Loads the file of a node, and keeps it current while `wait` returns true.

@@ -11,8 +11,11 @@ use drey_tls::{Certificates, Credentials, Holder, Keyring, TlsError};
 use futures_rustls::rustls::{CommonState, ServerConfig};
 
 use super::access::{AccessRules, AnonymousClients};
+use super::admission::KnownCertificates;
 use super::last_uses::LastUses;
+use super::process_settings::AuthSettings;
 use crate::net::stream::Proof;
+use crate::node::program_state::ProgramState;
 
 /// How long before its expiry the node's certificate is mentioned in the log, once a day.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -28,6 +31,10 @@ pub(crate) struct Trust {
     /// What was logged last, to avoid repetitions.
     logged: Mutex<LoggedWarnings>,
     pub last_uses: Arc<LastUses>,
+    /// Some if members have certificates, and these need an admission.
+    pub known_certificates: Option<Arc<KnownCertificates>>,
+    /// It is here so that the access rules can refer to it.
+    pub program_state: Arc<ProgramState>,
     /// For each client whose latest chain ends soon, the certificate that ends first.
     ending_clients: Mutex<SortedMap<String, Holder>>,
 }
@@ -87,7 +94,15 @@ impl Trust {
         certificates: Option<Arc<Certificates>>,
         rules: TrustRules,
     ) -> Trust {
+        let known_certificates = match choose_credentials(keyring.clone(), certificates.clone()) {
+            Some(Credentials::Certificates(own)) if AuthSettings::of_process().requires_admission => {
+                Some(Arc::new(KnownCertificates::new(own)))
+            }
+            _ => None,
+        };
         Trust {
+            known_certificates,
+            program_state: Arc::default(),
             keyring,
             certificates,
             rules,
@@ -97,12 +112,17 @@ impl Trust {
         }
     }
 
+    pub(crate) fn trusts_all_server_certificates(&self) -> bool {
+        matches!(self.credentials(), Some(Credentials::Certificates(_))) && self.known_certificates.is_none()
+    }
+
     /// Logs whom the node trusts although its operator may not expect it, at each start.
     pub(crate) fn warn(&self, address: SocketAddr) {
-        if matches!(self.credentials(), Some(Credentials::Certificates(_))) {
+        if self.trusts_all_server_certificates() {
             tracing::warn!(
                 "there is no cluster secret, so every server certificate from the CA in --tls-ca can act as a member, \
-                 with all rights: if that CA also signs other servers or clients, set --cluster-secret-file"
+                 with all rights: if that CA also signs other servers or clients, set --cluster-secret-file or \
+                 --require-admission"
             );
         }
         match self.credentials() {
@@ -158,6 +178,8 @@ impl Trust {
             is_certain: is_known && (members.identities().is_empty() || has_caught_up),
             has_caught_up,
             last_uses: Arc::clone(&self.last_uses),
+            known_certificates: self.known_certificates.clone(),
+            program_state: Arc::clone(&self.program_state),
             members,
         }
     }
@@ -167,9 +189,14 @@ impl Trust {
         self.certificates.is_some() && !self.rules.plaintext_clients
     }
 
+    /// Returns whether a certificate can authenticate a client.
+    pub(crate) fn verifies_certificates(&self) -> bool {
+        self.certificates.as_ref().is_some_and(|certificates| certificates.is_mutual())
+    }
+
     /// Returns whether clients must present a certificate.
     fn requires_certificates(&self) -> bool {
-        self.requires_tls() && self.certificates.as_ref().is_some_and(|certificates| certificates.is_mutual())
+        self.requires_tls() && self.verifies_certificates()
     }
 
     /// Returns the settings for a TLS connection whose client asks for the server `name`. Only

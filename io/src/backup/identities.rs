@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drey_core::Error;
 use drey_core::archive::is_unfinished;
 use drey_core::internal::access::{AccessChange, Record, User};
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::internal::sorted::{IndirectSort, SortedSet};
 use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
 use drey_core::system::{Identities, Members, SystemWrite};
@@ -106,34 +106,44 @@ impl Plan {
         let current = || repeat(PATIENCE, is_temporary, || members_now(node));
         let mut members = current().await?;
         let writes = if self.adds { self.writes(&members) } else { Vec::new() };
+        let has_writes = !writes.is_empty();
         for (write, users) in writes {
             let add = Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write });
             repeat(PATIENCE, is_temporary, || node.perform(add.clone())).await?;
             restored.added += users;
         }
-        if restored.added > 0 {
+        if has_writes {
             members = current().await?;
             restored.members = Some(Arc::clone(&members));
         }
         let present = members.identities();
-        let omitted =
-            self.identities.iter().filter(|user| !can_log_in(user, present) || !self.has_its_roles(user, present));
+        let omitted = self
+            .identities
+            .iter()
+            .filter(|user| !can_log_in(user, present) || !self.has_same_roles(&user.roles, present));
         restored.omitted = omitted.map(|user| user.name.clone()).collect();
+        let lacking = self.archived.issuers().filter(|issuer| present.issuer(&issuer.name).is_none());
+        restored.omitted.extend(lacking.map(|issuer| format!("issuer {}", issuer.name)));
         Ok(())
     }
 
     /// Returns the writes that add what the cluster lacks, each with its number of users.
     fn writes(&self, members: &Members) -> Vec<(Write, u64)> {
         let present = members.identities();
-        let users = self.identities.iter().filter(|user| is_free(user, members) && self.has_its_roles(user, present));
+        let users =
+            self.identities.iter().filter(|user| is_free(user, members) && self.has_same_roles(&user.roles, present));
+        // The names come first, so that a restore which fails halfway leaves no revoked certificate with all rights.
+        let added: SortedSet<&str> = users.clone().map(|user| user.name.as_str()).collect();
+        let will_exist = |user: &User| added.contains(user.name.as_str()) || present.user(&user.name).is_some();
+        let names = AccessChange::of_revoked_names(&self.archived, will_exist);
+        let mut writes: Vec<_> = names.into_iter().map(|change| (Write::ChangeAccess(change.into()), 0)).collect();
         if !self.archived.has_records() {
             let create = |user: &User| SystemWrite::CreateIdentity { identity: user.identity(), only_first: false };
-            return users.map(|user| (Write::System(create(user)), 1)).collect();
+            writes.extend(users.map(|user| (Write::System(create(user)), 1)));
+            return writes;
         }
-        let others =
-            self.archived.records().filter(|it| !matches!(it, Record::User(_)) && present.record(&it.name()).is_none());
+        let others = self.archived.records().filter(|record| self.adds_other(record, present));
         let mut records = others.chain(users.cloned().map(Record::User)).peekable();
-        let mut writes = Vec::new();
         while records.peek().is_some() {
             let mut change = AccessChange::default();
             let mut users = 0;
@@ -149,9 +159,19 @@ impl Plan {
         writes
     }
 
+    /// Returns whether a record is no user, and is added.
+    fn adds_other(&self, record: &Record, present: &Identities) -> bool {
+        let fits = match record {
+            Record::User(_) => false,
+            Record::Issuer(issuer) => self.has_same_roles(issuer.roles(), present),
+            Record::Role(_) | Record::RevokedCertificate(_) | Record::AdmittedNode(_) | Record::BoundQuota(_) => true,
+        };
+        fits && present.record(&record.name()).is_none()
+    }
+
     /// Another role of the same name could give a user more than it had.
-    fn has_its_roles(&self, user: &User, present: &Identities) -> bool {
-        user.roles.iter().all(|name| present.role(name).is_none_or(|role| Some(role) == self.archived.role(name)))
+    fn has_same_roles<'a>(&self, roles: impl IntoIterator<Item = &'a String>, present: &Identities) -> bool {
+        roles.into_iter().all(|name| present.role(name).is_none_or(|role| Some(role) == self.archived.role(name)))
     }
 }
 

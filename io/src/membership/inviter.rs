@@ -60,6 +60,13 @@ impl NodeHandle {
     ) -> Result<Reply<Result<InvitedMember, Error>>, Error> {
         let permit = Permit::take()?;
         let (credentials, insecure) = self.shared.trust.as_client();
+        if credentials.is_none() && !self.shared.roster.members().identities().is_empty() {
+            return Err(Error::Refused(format!(
+                "this cluster has tokens and no cluster secret, so a node needs the token of an administrator to join: \
+                 {} --token-file FILE",
+                start_command(&offer)
+            )));
+        }
         // The node names the founding id when it asks to join.
         let offer = Invitation { cluster: self.founding_id(), ..offer };
         let unique_id = self.cluster_id();

@@ -9,6 +9,7 @@ use drey_client::{Client, Credentials};
 
 use super::join::JoinError;
 use crate::auth::from_config;
+use crate::auth::process_settings::AuthSettings;
 use crate::auth::trust::choose_credentials;
 use crate::config::Config;
 use crate::error::StartError;
@@ -64,12 +65,19 @@ pub(crate) fn is_of_cluster(status: &StatusResponse, founding_id: &str, unique_i
 /// Creates a client whose calls fail at once if no member can be reached.
 fn connect(addresses: &[String], (credentials, insecure): &ClientAuth, discover: bool) -> Result<Client, JoinError> {
     let policy = RetryPolicy { unreachable_rounds_max: Some(1), ..RetryPolicy::default() };
-    let client = Client::builder(addresses.iter().cloned())
+    let mut client = Client::builder(addresses.iter().cloned())
         .credentials(credentials.clone())
         .insecure(*insecure)
         .retry_policy(policy)
         .discover(discover)
-        .sessions(false)
-        .connect();
-    client.map_err(|error| JoinError::Invalid(format!("cannot ask {}: {}", addresses.join(","), error.message)))
+        .sessions(false);
+    // A token would limit the rights that the secret or a certificate gives.
+    if credentials.is_none()
+        && let Some(token) = AuthSettings::of_process().join_token
+    {
+        client = client.token(&token).map_err(|error| JoinError::Invalid(error.message))?;
+    }
+    client
+        .connect()
+        .map_err(|error| JoinError::Invalid(format!("cannot ask {}: {}", addresses.join(","), error.message)))
 }

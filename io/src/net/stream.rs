@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 
 use futures_lite::{AsyncRead, AsyncWrite};
 use futures_rustls::TlsStream;
+use futures_rustls::pki_types::CertificateDer;
 
 use crate::runtime::TcpStream;
 
@@ -55,9 +56,24 @@ impl Stream {
     /// Returns the text under which the other side's certificate would be revoked.
     #[doc(hidden)]
     pub fn certificate(&self) -> Option<String> {
-        let Stream::Tls(stream, Proof::ClientCertificate(_) | Proof::NodeCertificate(_)) = self else { return None };
-        let (serial, name) = drey_tls::internal::serial_and_name(stream.get_ref().1.peer_certificates()?.first()?)?;
+        let (serial, name) = drey_tls::internal::serial_and_name(self.peer_certificate()?)?;
         drey_tls::internal::revocation_of(&serial, &name)
+    }
+
+    /// Returns the SPIFFE ID in the other side's certificate.
+    #[doc(hidden)]
+    pub fn spiffe_id(&self) -> Option<String> {
+        drey_tls::internal::spiffe_id(self.peer_certificate()?)
+    }
+
+    /// Returns the name under which the other side's certificate is admitted as that of a node.
+    pub(crate) fn admission_name(&self) -> Option<String> {
+        drey_tls::internal::admission_name(self.peer_certificate()?)
+    }
+
+    fn peer_certificate(&self) -> Option<&CertificateDer<'static>> {
+        let Stream::Tls(stream, Proof::ClientCertificate(_) | Proof::NodeCertificate(_)) = self else { return None };
+        stream.get_ref().1.peer_certificates()?.first()
     }
 
     /// Returns whether the other side sends no more. This takes a system call.

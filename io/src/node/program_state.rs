@@ -10,7 +10,10 @@ pub(crate) type ProgramState = RwLock<Vec<Arc<dyn Any + Send + Sync>>>;
 
 /// Returns a node's value of a type, which the first call creates. It must not contain a handle of that node.
 pub fn state_of<T: Default + Send + Sync + 'static>(node: &NodeHandle) -> Arc<T> {
-    let all = &node.shared.program_state;
+    state_in(&node.shared.trust.program_state)
+}
+
+pub(crate) fn state_in<T: Default + Send + Sync + 'static>(all: &ProgramState) -> Arc<T> {
     let find = |all: &[Arc<dyn Any + Send + Sync>]| all.iter().find(|it| it.is::<T>())?.clone().downcast().ok();
     if let Some(found) = find(&all.read().unwrap_or_else(PoisonError::into_inner)) {
         return found;

@@ -106,7 +106,6 @@ pub(crate) struct Shared {
     pub key_counts: KeyCounts,
     pub known_indexes: Arc<KnownIndexes>,
     pub extension: OnceLock<SharedExtension>,
-    pub program_state: super::program_state::ProgramState,
     pub task_pool: Arc<TaskPool>,
 }
 

@@ -130,7 +130,6 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         roster: Roster::new(Members::bootstrap(&identity.first_members())),
         sessions: Arc::new(Sessions::new(identity.groups)),
         extension: OnceLock::new(),
-        program_state: Default::default(),
         task_pool: Arc::default(),
         archives: Archives::default(),
         shipped: Shipped::new(identity.groups, shards),

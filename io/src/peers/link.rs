@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use drey_core::NodeId;
 use drey_core::internal::sorted::SortedMap;
 use drey_core::internal::{Envelope, Input};
 use drey_core::system::Member;
@@ -223,11 +224,14 @@ struct AcceptedLink {
 async fn connect(handle: &ShardHandle, peer: &Member, address: &str) -> Result<AcceptedLink, LinkError> {
     let shared = &handle.node.shared;
     let mut stream = open(shared, address).await?;
+    // The peer may require an admission too, and then accepts this node only after it has dialed it.
+    note_certificate(shared, peer.id, &stream, false);
     let own = shared.hello(peer.id, handle.shard);
     stream.write_all(&own.encode_announcing(VERSION, shared.cluster_id.announced())).await?;
     stream.flush().await?;
     let (answer, version, id) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
     shared.check_handshake(&own, &answer, Origin { dialed: true, authenticated: stream.is_authenticated() })?;
+    note_certificate(shared, peer.id, &stream, true);
     shared.awaited_founders.accepted_by(peer.id);
     if !shared.awaited_founders.have_all_accepted() {
         return Err(LinkError {
@@ -239,6 +243,27 @@ async fn connect(handle: &ShardHandle, peer: &Member, address: &str) -> Result<A
     shared.cluster_id.record_announced(peer.id, id, shared.roster.members().iter().count());
     shared.note_program(peer.id, Program { version: version.unwrap_or_default(), format: answer.format });
     Ok(AcceptedLink { stream, number: own.link, format: own.common_format(&answer), process: answer.process })
+}
+
+fn note_certificate(shared: &Shared, peer: NodeId, dialed: &Stream, is_linked: bool) {
+    if let Some(known) = &shared.trust.known_certificates
+        && let Some(name) = dialed.admission_name()
+    {
+        known.meet(peer, name, is_linked);
+    }
+}
+
+/// Refuses a peer whose certificate needs an admission. A member passes once this node has dialed it.
+fn check_admission(shared: &Shared, peer: NodeId, stream: &Stream) -> Result<(), HandshakeError> {
+    let Some(known) = &shared.trust.known_certificates else { return Ok(()) };
+    let members = shared.roster.members();
+    match stream.admission_name() {
+        Some(name) if !known.admits(&members, &name) => Err(match members.get(peer) {
+            Some(_) => HandshakeError::Unverified(peer),
+            None => HandshakeError::Mismatch(format!("the certificate {name:?} is not admitted: see `drey admit`")),
+        }),
+        _ => Ok(()),
+    }
 }
 
 /// Opens a link to a peer only for the handshakes. Returns whether the peer has accepted it.
@@ -364,8 +389,10 @@ async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) 
     let (hello, _, id) = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
     let own = shared.hello(hello.from, handle.shard);
     let origin = Origin { dialed: false, authenticated: stream.is_authenticated() };
-    let judged =
-        shared.check_handshake(&own, &hello, origin).and_then(|()| shared.refuse_copy(&hello)).and_then(|()| {
+    let judged = check_admission(shared, hello.from, &stream)
+        .and_then(|()| shared.check_handshake(&own, &hello, origin))
+        .and_then(|()| shared.refuse_copy(&hello))
+        .and_then(|()| {
             admission.admit(ConnectionClass::Peer).map_err(|error| HandshakeError::Mismatch(error.to_string()))
         });
     let answer = match &judged {

@@ -56,6 +56,7 @@ struct Current {
     client: Option<Arc<ClientConfig>>,
     peer: Option<Arc<ClientConfig>>,
     own: Option<Holder>,
+    admission_name: Option<String>,
     authorities: Vec<Holder>,
 }
 
@@ -146,6 +147,12 @@ impl Certificates {
         self.with(|current| current.own.as_ref().map(|own| own.expires_at))
     }
 
+    /// Returns the name under which the holder of the own certificate is admitted as a node.
+    #[doc(hidden)]
+    pub fn admission_name(&self) -> Option<String> {
+        self.with(|current| current.admission_name.clone())
+    }
+
     /// Returns the trusted CAs, and the intermediate ones of the own chain.
     #[doc(hidden)]
     pub fn authorities(&self) -> Vec<Holder> {
@@ -228,6 +235,7 @@ impl Current {
             };
             TlsError::Files(format!("cannot use {certificate} with the key {key}: {why}"))
         };
+        let admission_name = own.as_ref().and_then(|(chain, _)| crate::holder::admission_name(chain.first()?));
         let holder = own.as_ref().and_then(|(chain, _)| chain.first()).map(Holder::of).transpose()?;
         let client = match &roots {
             Some(roots) => Some(client_config(Arc::clone(roots), &provider, &own, wrong_key)?),
@@ -238,7 +246,15 @@ impl Current {
             Arc::new(peer)
         });
         let server = own.map(|own| server_config(roots, &provider, own, wrong_key)).transpose()?.map(Arc::new);
-        Ok(Current { fingerprint, server, client: client.map(Arc::new), peer, own: holder, authorities })
+        Ok(Current {
+            fingerprint,
+            server,
+            client: client.map(Arc::new),
+            peer,
+            own: holder,
+            admission_name,
+            authorities,
+        })
     }
 }
 

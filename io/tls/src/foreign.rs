@@ -11,6 +11,7 @@ use ring::digest;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{CryptoProvider, verify_tls13_signature_with_raw_key};
+use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
@@ -67,10 +68,21 @@ struct Verifier {
 impl ForeignTls {
     /// Reads the files.
     pub fn config(&self) -> Result<ClientConfig, TlsError> {
+        self.config_trusting(self.files.ca.as_deref().map(read_certificates).transpose()?)
+    }
+
+    /// Like [`ForeignTls::config`], with the certificate authorities in a text instead of a file.
+    pub fn config_with_authorities(&self, pem: &str) -> Result<ClientConfig, TlsError> {
+        match CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<Result<Vec<_>, _>>() {
+            Ok(named) if !named.is_empty() => self.config_trusting(Some(named)),
+            _ => Err(TlsError::Files(format!("{} has no certificates in PEM", self.options.ca))),
+        }
+    }
+
+    fn config_trusting(&self, named: Option<Vec<CertificateDer<'static>>>) -> Result<ClientConfig, TlsError> {
         let provider = Arc::new(provider());
         let pinned = self.fingerprints.iter().flat_map(|list| list.split(',')).map(|text| self.fingerprint_in(text));
         let pinned = pinned.collect::<Result<_, _>>()?;
-        let named = self.files.ca.as_deref().map(read_certificates).transpose()?;
         let mut roots = RootCertStore::empty();
         // webpki would let the certificate of a server issue others.
         let may_issue = |named: &&CertificateDer<'_>| parse(named).is_ok_and(|parsed| is_authority(&parsed));

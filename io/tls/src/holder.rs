@@ -44,6 +44,27 @@ impl Holder {
     }
 }
 
+/// Returns the SPIFFE ID of a certificate. The standard allows such a certificate only one URI.
+pub fn spiffe_id(certificate: &CertificateDer<'_>) -> Option<String> {
+    let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
+    let names = &parsed.subject_alternative_name().ok()??.value.general_names;
+    let mut uris = names.iter().filter_map(|name| if let GeneralName::URI(uri) = name { Some(*uri) } else { None });
+    match (uris.next(), uris.next()) {
+        (Some(uri), None) if uri.starts_with("spiffe://") => Some(uri.to_owned()),
+        _ => None,
+    }
+}
+
+/// Returns the name under which a node with this certificate is admitted. A renewal keeps it.
+pub fn admission_name(certificate: &CertificateDer<'_>) -> Option<String> {
+    spiffe_id(certificate).or_else(|| Some(Holder::of(certificate).ok()?.name))
+}
+
+/// Like [`admission_name`], for the first certificate in a file.
+pub fn admission_name_in(path: &Path) -> Result<String, TlsError> {
+    read_holder(path, admission_name)
+}
+
 /// Returns the serial number of a certificate in hexadecimal, and the name of its holder.
 pub fn serial_and_name(certificate: &CertificateDer<'_>) -> Option<(String, String)> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
@@ -52,11 +73,15 @@ pub fn serial_and_name(certificate: &CertificateDer<'_>) -> Option<(String, Stri
 
 /// Like [`serial_and_name`], for the first certificate in a file.
 pub fn serial_and_name_in(path: &Path) -> Result<(String, String), TlsError> {
+    read_holder(path, serial_and_name)
+}
+
+fn read_holder<T>(path: &Path, read: fn(&CertificateDer<'_>) -> Option<T>) -> Result<T, TlsError> {
     let certificates = read_certificates(path)?;
     if certificates.first().is_some_and(|first| X509Certificate::from_der(first).is_ok_and(|(_, it)| it.is_ca())) {
-        return Err(unreadable(path, &"it belongs to an authority: remove that from --tls-ca instead"));
+        return Err(unreadable(path, &"it belongs to an authority, which only --tls-ca adds or removes"));
     }
-    certificates.first().and_then(serial_and_name).ok_or_else(|| unreadable(path, &"it is damaged"))
+    certificates.first().and_then(read).ok_or_else(|| unreadable(path, &"it is damaged"))
 }
 
 /// Returns the text under which a cluster revokes a certificate. A fingerprint would not do, because the holder of a

@@ -35,7 +35,9 @@ pub use token::{derive_token, generate_token, hash_token, is_generated_token};
 pub mod internal {
     pub use crate::certificates::require_tls13;
     pub use crate::foreign::{ForeignTls, OptionNames};
-    pub use crate::holder::{revocation_of, serial_and_name, serial_and_name_in};
+    pub use crate::holder::{
+        admission_name, admission_name_in, revocation_of, serial_and_name, serial_and_name_in, spiffe_id,
+    };
     pub use crate::login::Login;
 }
 

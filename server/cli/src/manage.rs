@@ -2,8 +2,11 @@
 
 use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
 
+use crate::access::admit::{self, AdmitArgs};
 use crate::access::changes::TokenChange;
+use crate::access::issuers::IssuerCommand;
 use crate::access::roles::RoleCommand;
+use crate::access::tenants::TenantCommand;
 use crate::buckets::update::{self, UpdateArgs};
 use crate::{Context, Failure};
 
@@ -14,6 +17,14 @@ pub(crate) enum ManageCommand {
     /// Manage roles, which are named sets of grants
     #[command(subcommand)]
     Role(RoleCommand),
+    /// Manage identity providers, whose JSON Web Tokens serve as tokens and passwords
+    #[command(subcommand)]
+    Issuer(IssuerCommand),
+    /// Set up a team with its own bucket
+    #[command(subcommand)]
+    Tenant(TenantCommand),
+    /// Let a node with this certificate join nodes that have --require-admission
+    Admit(AdmitArgs),
     #[command(skip)]
     Token(TokenChange),
 }
@@ -35,6 +46,9 @@ impl ManageCommand {
         match self {
             ManageCommand::Update(args) => update::run(context, args).await,
             ManageCommand::Role(command) => command.run(context).await,
+            ManageCommand::Issuer(command) => command.run(context).await,
+            ManageCommand::Tenant(command) => command.run(context).await,
+            ManageCommand::Admit(args) => admit::run(context, args).await,
             ManageCommand::Token(command) => command.run(context).await,
         }
     }

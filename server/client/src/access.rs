@@ -76,6 +76,51 @@ impl Client {
             .map(|response| response.existed)
     }
 
+    /// Like [`Client::create_token`], with the whole reply.
+    ///
+    /// # Errors
+    /// As [`Client::create_token`].
+    pub async fn create_identity(
+        &self,
+        request: proto::CreateTokenRequest,
+    ) -> Result<proto::CreateTokenResponse, Error> {
+        self.call(Kind::Write, None, request).await
+    }
+
+    /// Creates or changes an identity provider.
+    ///
+    /// # Errors
+    /// [`Code::Refused`] if the node cannot load its keys, and [`Code::NotFound`] for an unknown issuer, role or rule.
+    /// Otherwise as [`Client::create_token`].
+    pub async fn set_issuer(&self, request: proto::SetIssuerRequest) -> Result<proto::Issuer, Error> {
+        self.call(Kind::Write, None, request).await
+    }
+
+    /// Lists all identity providers.
+    ///
+    /// # Errors
+    /// As [`Client::list_tokens`].
+    pub async fn list_issuers(&self) -> Result<Vec<proto::Issuer>, Error> {
+        self.call(Kind::LocalRead, None, proto::ListIssuersRequest {}).await.map(|response| response.issuers)
+    }
+
+    /// Deletes an identity provider. Returns whether it existed.
+    ///
+    /// # Errors
+    /// As [`Client::create_token`].
+    pub async fn delete_issuer(&self, name: &str) -> Result<bool, Error> {
+        let request = proto::DeleteIssuerRequest { name: name.to_owned() };
+        self.call(Kind::RepeatableWrite, None, request).await.map(|response| response.existed)
+    }
+
+    /// Admits the certificate of a node, or ends its admission. Returns whether that is a change.
+    ///
+    /// # Errors
+    /// As [`Client::create_token`].
+    pub async fn admit(&self, request: proto::AdmitRequest) -> Result<bool, Error> {
+        self.call(Kind::RepeatableWrite, None, request).await.map(|response| response.changed)
+    }
+
     /// Changes the maximum size, the default time to live or the eviction policy of a bucket.
     ///
     /// # Errors

@@ -12,7 +12,7 @@ use drey_service::internal::RpcCount;
 use drey_service::internal::records::Commands;
 use drey_service::keyspace::{Keyspace, own_name};
 use drey_service::rpc::{self, Code, Format, Head, Messages};
-use drey_service::{Backend, Call, Outgoing};
+use drey_service::{Backend, Call, Outgoing, TIMEOUT_DEFAULT_MS};
 use futures_lite::{StreamExt, stream};
 
 use crate::errors::{Failure, NO_LEADER, Served};
@@ -94,7 +94,11 @@ pub(crate) fn unary<'a, Q: Request, A: Response>(
         let began = call.begin_request();
         let served = async {
             let (name, request) = (begin(call, &head)?, wire::decode(call, head.format, request).await?);
-            let response = serve(Keyspace { call, name: &name }, request).await?;
+            let keyspace = Keyspace { call, name: &name };
+            if keyspace.may_be_new_home() {
+                Box::pin(keyspace.open_home()).await?;
+            }
+            let response = serve(keyspace, request).await?;
             wire::encode(head.format, response, false).await
         };
         let served: Served<Bytes> = served.await;
@@ -114,17 +118,24 @@ pub(crate) fn streaming<R: Responder>(
     let watcher = head.needs_leader.then(|| call.new_part(0));
     let context =
         StreamContext { name: begin(&call, &head)?, call, format: head.format, needs_leader: head.needs_leader };
+    let new_home = context.keyspace().may_be_new_home();
+    let new_home = new_home.then(|| Box::new((context.call.new_part(TIMEOUT_DEFAULT_MS), context.name.clone())));
     let responder = Box::new(R::new(context, wire::decode_all(head.format, requests)));
-    let responses =
-        stream::try_unfold((responder, RpcCount::begin(method, None)), async |(mut responder, mut count)| {
+    let responses = stream::try_unfold(
+        (responder, RpcCount::begin(method, None), new_home),
+        async |(mut responder, mut count, new_home)| {
+            if let Some((call, name)) = new_home.as_deref() {
+                Box::pin(Keyspace { call, name }.open_home()).await.map_err(crate::errors::Failure::from)?;
+            }
             let next = responder.next().await;
             match &next {
                 Ok(Some(_)) => {}
                 Ok(None) => count.code = Code::Ok,
                 Err(failure) => count.code = failure.0.code,
             }
-            Ok(next?.map(|part| (part, (responder, count))))
-        });
+            Ok(next?.map(|part| (part, (responder, count, None))))
+        },
+    );
     Ok(match watcher {
         Some(call) => until_leader_is_lost(call, responses.boxed_local()),
         None => responses.boxed_local(),

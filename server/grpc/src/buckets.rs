@@ -11,7 +11,7 @@ use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
 use drey_service::internal::consul::ConsulKeyspace;
 use drey_service::internal::described::{self, Described};
-use drey_service::internal::{protection, quotas};
+use drey_service::internal::{bound_quotas, protection};
 use drey_service::{Call, json};
 
 use crate::convert;
@@ -51,12 +51,16 @@ pub(crate) async fn protect(call: &Call, request: ProtectRequest) -> Result<Prot
 
 /// `Buckets.Update`.
 pub(crate) async fn update(call: &Call, request: UpdateBucketRequest) -> Result<Bucket, Error> {
-    let UpdateBucketRequest { name, default_ttl_ms, max_bytes, evicts } = request;
-    quotas::set(call, BucketName::new(name.clone())?, LimitsChange::new(default_ttl_ms, max_bytes, evicts)).await?;
+    let UpdateBucketRequest { name, default_ttl_ms, max_bytes, evicts, binds_quota } = request;
+    let change = LimitsChange::new(default_ttl_ms, max_bytes, evicts);
+    bound_quotas::update(call, BucketName::new(name.clone())?, change, binds_quota).await?;
     describe(call, DescribeBucketRequest { name }).await
 }
 
-fn bucket(call: &Call, Described { count, state, had_default_ttl }: Described) -> Bucket {
+fn bucket(
+    call: &Call,
+    Described { count, state, had_default_ttl, is_quota_bound, is_size_hidden }: Described,
+) -> Bucket {
     let BucketState { info, history, is_protected, policy, .. } = state;
     let has_flags = history.is_some() && ConsulKeyspace::is_supported(call);
     let Policy { evicts, evicted_keys, .. } = policy.unwrap_or_default();
@@ -77,6 +81,8 @@ fn bucket(call: &Call, Described { count, state, had_default_ttl }: Described) -
         evicted_keys,
         had_default_ttl,
         has_flags,
+        is_quota_bound,
+        is_size_hidden,
     }
 }
 

@@ -18,7 +18,7 @@ use drey_io::calls::requests::{
 };
 use drey_service::internal::scan::{PageWithCall, Scan, scan_at, scan_elements};
 use drey_service::internal::search::Search;
-use drey_service::internal::{consul, kv, largest, records};
+use drey_service::internal::{admissions, consul, issuers, kv, largest, records};
 use drey_service::internal::{roles, users};
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::live::activity;
@@ -116,6 +116,10 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Cluster/SetRole" => call.unary(roles::set).await,
         "/drey.v1.Cluster/ListRoles" => call.unary(roles::list).await,
         "/drey.v1.Cluster/DeleteRole" => call.unary(roles::delete).await,
+        "/drey.v1.Cluster/SetIssuer" => call.unary(issuers::set).await,
+        "/drey.v1.Cluster/ListIssuers" => call.unary(issuers::list).await,
+        "/drey.v1.Cluster/DeleteIssuer" => call.unary(issuers::delete).await,
+        "/drey.v1.Cluster/Admit" => call.unary(admissions::admit).await,
         "/drey.v1.Cluster/TransferLeader" => call.unary(cluster::transfer_leader).await,
         "/drey.v1.Cluster/ReloadConfig" => call.unary(cluster::reload_config).await,
 

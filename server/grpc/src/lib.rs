@@ -119,11 +119,15 @@ pub fn serve(
         let (caller, request) = (caller.of_request(&head.headers), Request::from_parts(head, body));
         let call = Call::new(backend.clone(), Rc::clone(&client), caller, Protocol::Grpc);
         if let Some(route) = route {
-            return Box::pin(async { Ok(rpc::answer(call, route, request).await.map(Either::Left)) });
+            return Box::pin(async {
+                call.await_key_of_caller().await;
+                Ok(rpc::answer(call, route, request).await.map(Either::Left))
+            });
         }
         let reported_changes = Rc::clone(&reported_changes);
         // hyper and the executor move this future several times, which costs more than a box.
         Box::pin(async move {
+            call.await_key_of_caller().await;
             let mut response = dispatch::answer(&call, request).await;
             report_member_changes(call.backend().member_changes(), &reported_changes, response.headers_mut());
             Ok::<_, Infallible>(response.map(Either::Left))

@@ -229,6 +229,7 @@ async fn admit_and_answer(
     body: &mut Incoming,
 ) -> Result<Response<ReplyBody>, Refusal> {
     let guard = call.client().begin()?;
+    call.await_key_of_caller().await;
     let logged_in = call.with_basic_login(&head.headers).await?;
     let call = logged_in.as_ref().unwrap_or(call);
     match route {

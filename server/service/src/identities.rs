@@ -38,7 +38,7 @@ impl<B: Backend> Administration<'_, B> {
     ) -> Result<Option<String>, Error> {
         let NewIdentity { name, grants, is_admin: admin, by_certificate: certificate, ttl_ms } = new;
         let grants = grants.iter().map(ToString::to_string).collect();
-        self.create_user(CreateTokenRequest { name, grants, admin, certificate, ttl_ms, password, roles: Vec::new() })
-            .await
+        let request = CreateTokenRequest { name, grants, admin, certificate, ttl_ms, password, ..Default::default() };
+        Ok(self.create_user(request).await?.token)
     }
 }

@@ -79,10 +79,10 @@ pub use time_slice::TimeSlice;
 /// Items that only drey's own crates need. They may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use drey_io::calls::{protection, quotas, wrong_reply};
+    pub use drey_io::calls::{protection, wrong_reply};
 
     pub use crate::access::users::set_judge_of_commands;
-    pub use crate::access::{AccessSettings, acl, roles, users};
+    pub use crate::access::{AccessSettings, Keeper, acl, admissions, bound_quotas, issuers, roles, users};
     pub use crate::audit::AuditedWrite;
     pub use crate::budgets::client::connect_deferred;
     pub use crate::budgets::etcd_limits::EtcdLimits;
@@ -101,6 +101,7 @@ pub mod internal {
     pub use crate::keys::{counts, described, facts, kv, largest, scan, search, watch};
     pub use crate::keyspace::parts::{RangePart, RangeParts, RangeTotals};
     pub use crate::live::records;
+    pub use crate::logging::audit_file::audit_to;
     pub use crate::metrics::rpc_counts::RpcCount;
     pub use crate::status::probes;
 

@@ -17,6 +17,7 @@ use drey_io::calls::members;
 use drey_io::calls::requests::{self, Request};
 use drey_io::{AccessRules, Invitation};
 
+use crate::access::admissions;
 use crate::{Backend, Call, Change, audit};
 
 pub use drey_io::calls::members::{Joined, MemberRef, NewMember};
@@ -59,6 +60,26 @@ impl<B: Backend> Call<B> {
     fn require_administrator(&self, rules: &AccessRules) -> Result<(), Error> {
         let caller = self.caller();
         caller.may_administer(rules).inspect_err(|error| audit::denied(caller, rules, "change the cluster", error))
+    }
+
+    /// Like [`Call::administration`], for a node that asks to join. Its refusal says how the node gets the right.
+    #[doc(hidden)]
+    pub async fn administration_to_join(&self) -> Result<Administration<'_, B>, Error> {
+        let refusal = match self.administration().await {
+            Err(refusal @ (Error::Unauthenticated(_) | Error::PermissionDenied(_))) => refusal,
+            other => return other,
+        };
+        let rules = self.backend().access();
+        Err(match self.caller().missing_admission(&rules) {
+            Some(name) if !self.caller().has_token() => Error::PermissionDenied(admissions::advice(name)),
+            _ if !rules.has_secret && !rules.requires_certificates => {
+                let why = format!(
+                    "{refusal}. Without a cluster secret, a node joins with the token of an administrator in --token-file"
+                );
+                Error::Explained { error: Box::new(refusal), why }
+            }
+            _ => refusal,
+        })
     }
 }
 

@@ -79,6 +79,12 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
         Ok(startup) => startup,
         Err(failure) => return report(&failure),
     };
+    if let Some(path) = &args.audit_log
+        && let Err(error) = drey_service::internal::audit_to(path, args.live.log_level.clone())
+    {
+        let why = format!("cannot open the audit log {}: {error}", path.display());
+        return report_refusal(&why, (Exit::Refused, "another --audit-log".to_owned()));
+    }
     config.on_connection = Some(connection_handler(args, Arc::clone(&budgets)));
     if let Err((why, remedy)) = recover::decide(args, &config) {
         return report_refusal(&why, remedy);
@@ -177,6 +183,8 @@ fn run_node(
         .map_err(|error| refused(format!("cannot start the thread of backups: {error}")))?;
     let _examiner = drey_service::internal::Examiner::start(node.handle())
         .map_err(|error| refused(format!("cannot start the thread of findings: {error}")))?;
+    let _keeper = drey_service::internal::Keeper::start(node.handle())
+        .map_err(|error| refused(format!("cannot start the thread of issuers and admissions: {error}")))?;
     stopper.set_node(node.handle());
     reloader.set_node(Some(node.handle()));
     if let Some(token) = admin_token {

@@ -75,6 +75,8 @@ const ON_A_RUNNING_NODE: &[(&str, &str)] = &[
     ("cert ca", "cert ca"),
     ("token create", "token create root --admin"),
     ("token create", "token create reader --grant *:read --expires 1h"),
+    ("tenant create", "tenant create shop --max-bytes 1MiB"),
+    ("admit", "admit n9"),
     ("token ls", "token ls"),
     ("token revoke", "token revoke reader"),
 ];

@@ -4,6 +4,7 @@
 //! events. `table.txt` has the expected outcome of each pair. A new feature adds a state or an event, and then fails
 //! these tests until it has its cells.
 
+mod access;
 mod details;
 mod procedures;
 mod screens;

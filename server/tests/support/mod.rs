@@ -8,5 +8,7 @@ pub(crate) mod instrumented;
 #[path = "../../../io/tests/ports.rs"]
 pub(crate) mod ports;
 pub(crate) mod processes;
+pub(crate) mod provider;
 pub(crate) mod redis;
 pub(crate) mod server;
+pub(crate) mod site;

@@ -113,6 +113,12 @@ impl Cluster {
         self.options[node] = options.iter().map(|&option| option.to_owned()).collect();
     }
 
+    /// Gives a stopped founder these options beside the list of founders.
+    pub(crate) fn set_founder_options(&mut self, node: usize, options: &[&str]) {
+        let founders = self.options[node].iter().skip_while(|option| *option != "--initial-members").take(2).cloned();
+        self.options[node] = founders.chain(options.iter().map(|&option| option.to_owned())).collect();
+    }
+
     /// Starts another single-node cluster. Returns the index of its node.
     pub(crate) fn add_single(&mut self, name: &str) -> usize {
         let node = self.add(name, Vec::new());

@@ -47,11 +47,8 @@ impl Applier<'_> {
         let done = |()| Outcome::Done;
         let leases = |leases| Outcome::Leases { leases, next: None };
         let outcome = match *write {
-            KeyspaceWrite::Create { .. } | KeyspaceWrite::CreateYielding { .. }
-                if self.machine.buckets.records.contains_key(name) =>
-            {
-                Outcome::Done
-            }
+            KeyspaceWrite::Create { .. } if self.machine.buckets.records.contains_key(name) => Outcome::Done,
+            KeyspaceWrite::CreateYielding { .. } if self.machine.buckets.histories.contains_key(name) => Outcome::Done,
             KeyspaceWrite::Create { created_ms } => {
                 self.create_bucket(name, None, None, false, created_ms)?;
                 // The members that a recovery has given up may have had a keyspace of any name.
@@ -61,7 +58,10 @@ impl Applier<'_> {
                 Outcome::Done
             }
             KeyspaceWrite::CreateYielding { created_ms, keep_ms } => {
-                self.create_bucket(name, None, None, false, created_ms)?;
+                // The home of a tenant exists before its first client.
+                if !self.machine.buckets.records.contains_key(name) {
+                    self.create_bucket(name, None, None, false, created_ms)?;
+                }
                 self.set_history(name, Some(keep_ms))?;
                 self.history_mut(name).set_yielding(true);
                 Outcome::Done

@@ -69,8 +69,8 @@ impl Write {
             _ if self.has_op_of_format_18() => FORMAT_WITH_FORKS,
             Write::System(write) => write.format_needed(),
             Write::Keyspace(KeyspaceWrite::CreateYielding { .. }) => corrections::CONSUL_HISTORY_YIELDS,
-            Write::ChangeAccess(_)
-            | Write::SetLimits(_)
+            Write::ChangeAccess(change) => change.format(),
+            Write::SetLimits(_)
             | Write::Evict { .. }
             | Write::Keyspace(KeyspaceWrite::RevokeWithin { .. } | KeyspaceWrite::GrantSession { .. })
             | Write::ChangeBackup(_)

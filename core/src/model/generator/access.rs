@@ -2,14 +2,18 @@
 
 use super::Generator;
 use crate::internal::Write;
+use crate::model::rules::FORMER_USERS;
 use crate::name::KeyRange;
-use crate::system::access::{AccessChange, Buckets, KeyGrant, Level, Record, RecordName, Role, User};
-use crate::system::{BackupChange, BackupSetting, Grant, Identity, Members, Permission, SystemWrite};
+use crate::system::access::{
+    AccessChange, Buckets, ClaimRule, Home, Issuer, KeyGrant, KeySource, Level, Record, RecordName, Residence, Role,
+    User,
+};
+use crate::system::{BackupChange, BackupSetting, Grant, Identities, Identity, Members, Permission, SystemWrite};
 use crate::types::{GroupId, Incarnation, NodeId};
 
 const USERS: [&str; 3] = ["user-1", "user-2", "user-3"];
 const ROLES: [&str; 2] = ["role-1", "role-2"];
-const BUCKETS: [&str; 3] = ["one", "other", "o*"];
+const BUCKETS: [&str; 6] = ["one", "other", "o*", "etcd", "e*", "*"];
 
 impl Generator<'_> {
     pub(super) fn system_write(&self) -> Write {
@@ -28,7 +32,52 @@ impl Generator<'_> {
                 only_first: self.dice.one_in(4),
             }),
             1 => Write::System(SystemWrite::RevokeIdentity { name: self.dice.pick(&USERS).into() }),
+            2 if self.dice.one_in(4) => Write::ChangeAccess(Box::new(self.restored_name())),
             _ => Write::ChangeAccess(Box::new(self.access_change(members))),
+        }
+    }
+
+    /// Draws the change with which a restore brings the name of a user that it leaves out.
+    fn restored_name(&self) -> AccessChange {
+        let name = self.dice.pick(&FORMER_USERS).into();
+        let administrator =
+            Identity { name, token: Some([1; 32]), is_admin: true, expires_ms: None, ..self.identity() };
+        let mut archived = Identities::default();
+        archived.create(&administrator, false).expect("it is a permanent administrator");
+        AccessChange::of_revoked_names(&archived, |_| false).remove(0)
+    }
+
+    fn home(&self) -> Home {
+        let bucket = || self.dice.pick(&["one", "other"]).to_owned();
+        Home { etcd: bucket(), consul: bucket(), redis: self.dice.maybe(bucket) }
+    }
+
+    fn issuer(&self) -> Issuer {
+        let rule = || ClaimRule {
+            claims: vec!["sub=*".into()],
+            roles: self.dice.several(0, 2, || self.dice.pick(&ROLES).to_owned()),
+            is_admin: false,
+            home: self.dice.maybe(|| self.home()),
+        };
+        Issuer {
+            name: "issuer".into(),
+            created_ms: 1,
+            url: "https://issuer.example".into(),
+            audience: "drey".into(),
+            name_claim: "sub".into(),
+            source: self.dice.pick(&[KeySource::Web { url: None, authorities: None }, KeySource::File("/keys".into())]),
+            keys: String::new(),
+            rules: self.dice.several(0, 2, rule),
+        }
+    }
+
+    /// Draws a record that is neither a user nor a role.
+    fn other_record(&self) -> Record {
+        match self.dice.below(5) {
+            0 => Record::RevokedCertificate("01 user-1".into()),
+            1 => Record::AdmittedNode("n1".into()),
+            2 => Record::BoundQuota("one".into()),
+            _ => self.issuer().into(),
         }
     }
 
@@ -58,16 +107,26 @@ impl Generator<'_> {
         let mut change = AccessChange::default();
         change.enforces = self.dice.one_in(10);
         for _ in 0..=self.dice.below(2) {
-            match self.dice.below(12) {
-                0 => _ = change.remove(read, RecordName::User(self.dice.pick(&USERS).into())),
+            match self.dice.below(14) {
+                0 => {
+                    let name = self.dice.pick(&USERS);
+                    if change.remove(read, RecordName::User(name.into())) && self.dice.one_in(2) {
+                        change.note_without_certificate(name.into());
+                    }
+                }
                 1 | 2 => _ = change.remove(read, RecordName::Role(role())),
-                3 => change.put(read, Record::RevokedCertificate("01 user-1".into())),
+                3 | 12 => change.put(read, self.other_record()),
+                13 => _ = change.remove(read, self.other_record().name()),
                 4..=6 => change.put(read, Role { name: role(), grants: self.dice.several(0, 2, grant) }),
                 _ => {
                     let user = User::from(&self.identity());
-                    let keyspace = read.user(&user.name).and_then(|former| former.keyspace.clone());
+                    let residence = match read.user(&user.name) {
+                        _ if self.dice.one_in(10) => Residence::Stored(self.home()),
+                        Some(former) if !self.dice.one_in(10) => former.residence.clone(),
+                        _ => Residence::ByGrants,
+                    };
                     let roles = self.dice.several(0, 1, role);
-                    change.put(read, User { roles, keyspace, is_enabled: !self.dice.one_in(8), ..user });
+                    change.put(read, User { roles, residence, is_enabled: !self.dice.one_in(8), ..user });
                 }
             }
         }

@@ -18,6 +18,8 @@ mod tables;
 mod transactions;
 mod writes;
 
+pub(crate) use system::FORMER_USERS;
+
 use bytes::Bytes;
 use imbl::{OrdMap, OrdSet, Vector};
 

@@ -14,13 +14,16 @@ use crate::model::refusal::{Why, require};
 use crate::model::state::{Answer, Cluster};
 use crate::placement::all_groups;
 use crate::shipping::Destination;
-use crate::system::access::{AccessChange, Record, RecordName, User};
+use crate::system::access::{AccessChange, Home, Issuer, KeyGrant, Record, RecordName, Residence, User};
 use crate::system::{BackupChange, BackupSetting, Identity, Member, SystemWrite, Vote};
 use crate::types::{GroupId, Incarnation, NodeId, Version};
-use crate::wire::format::FORMAT_WITH_READ_REPLICAS;
+use crate::wire::format::{FORMAT_WITH_HOMES, FORMAT_WITH_READ_REPLICAS};
 
 /// Identities do not reach their limit on bytes with fewer records than this.
 const MANY_RECORDS: usize = 20;
+
+/// The names that the backups of random clients can have. A change only has their hashes.
+pub(crate) const FORMER_USERS: [&str; 2] = ["former-1", "former-2"];
 
 /// The member that the reply names if the write concerns none.
 const NO_MEMBER: NodeId = NodeId(0);
@@ -47,6 +50,11 @@ impl Model {
         self.change_cluster(answer, |cluster, _| {
             cluster.change_access(change).map(|it| applied = it).and(Ok(NO_MEMBER))
         })?;
+        if let Some(restored) = change.restored_names()
+            && self.state.cluster.as_ref().is_some_and(|cluster| cluster.is_enforced)
+        {
+            self.user_names.extend(FORMER_USERS.into_iter().filter(|name| restored.contains(name)));
+        }
         let changes = self.state.cluster.as_ref().map_or(0, |cluster| cluster.changes);
         Ok(Reply::Put { applied, version: Version(changes), previous: None })
     }
@@ -193,7 +201,7 @@ impl Cluster {
     fn change_access(&mut self, change: &AccessChange) -> Result<bool, Why> {
         let before = self.clone();
         let is_done = change.edits().all(|(name, _, record)| before.records.get(name) == record);
-        if is_done && (self.is_enforced || !change.enforces) {
+        if is_done && (self.is_enforced || !change.enforces) && change.restored_names().is_none() {
             return Ok(false);
         }
         let hash = |name| before.records.get(name).map(|record| xxh3_64(&record.to_bytes()));
@@ -202,14 +210,10 @@ impl Cluster {
         for (name, _, record) in change.edits() {
             self.replace_record(name, record.cloned())?;
         }
-        // A further grant must not move a user to another keyspace.
         for former in before.users() {
-            let keyspace = before.named_buckets(former).into_iter().next();
             let Some(user) = self.users().find(|user| user.name == former.name).cloned() else { continue };
-            if self.named_buckets(&user).iter().position(|name| Some(name) == keyspace.as_ref()) > Some(0) {
-                self.records
-                    .insert(RecordName::User(user.name.clone()), User { keyspace, ..User::clone(&user) }.into());
-            }
+            let residence = self.residence_after_change(&user, &before, former);
+            self.records.insert(RecordName::User(user.name.clone()), User { residence, ..User::clone(&user) }.into());
         }
         self.check_administrator(&before)?;
         self.changes += 1;
@@ -221,6 +225,9 @@ impl Cluster {
         if let Some(Record::User(user)) = &record {
             require(user.roles.iter().all(has_role), Why::NotFound)?;
         }
+        if let Some(Record::Issuer(issuer)) = &record {
+            require(issuer.roles().all(has_role), Why::NotFound)?;
+        }
         match (record, self.records.remove(name)) {
             (Some(record), _) => _ = self.records.insert(name.clone(), record),
             // Nobody keeps a role that is removed.
@@ -230,19 +237,61 @@ impl Cluster {
                     self.records
                         .insert(RecordName::User(user.name.clone()), User { roles, ..User::clone(user) }.into());
                 }
+                for record in self.records.clone().values() {
+                    let Record::Issuer(issuer) = record else { continue };
+                    let mut issuer = Issuer::clone(issuer);
+                    issuer.rules.iter_mut().for_each(|rule| rule.roles.retain(|other| *other != role.name));
+                    self.records.insert(record.name(), issuer.into());
+                }
             }
-            (None, Some(Record::User(_) | Record::RevokedCertificate(_)) | None) => {}
+            (None, _) => {}
         }
         Ok(())
     }
 
-    /// Returns the buckets that the grants of a user and its roles name exactly. Its own keyspace comes first.
-    fn named_buckets(&self, user: &User) -> Vec<String> {
+    /// No change of a grant or a role moves a user. Before homes were stored, only the first bucket kept its place.
+    fn residence_after_change(&self, user: &User, before: &Cluster, former: &User) -> Residence {
+        if self.format < FORMAT_WITH_HOMES {
+            let named = self.named_buckets(user);
+            return match before.named_buckets(former).first() {
+                Some(first) if named.contains(first) && named[0] != *first => Residence::FirstGrant(first.clone()),
+                _ => user.residence.clone(),
+            };
+        }
+        match (&user.residence, &former.residence) {
+            (Residence::Stored(_), _) => return user.residence.clone(),
+            (_, Residence::Stored(_)) => return former.residence.clone(),
+            _ => {}
+        }
+        let places = ["etcd", "consul"].map(|usual| (before.place(former, usual), self.place(user, usual), usual));
+        if places.iter().all(|(old, new, _)| old.is_none() || old == new) {
+            return user.residence.clone();
+        }
+        let [etcd, consul] = places.map(|(old, new, usual)| old.or(new).unwrap_or(usual.to_owned()));
+        Residence::Stored(Home { etcd, consul, redis: None })
+    }
+
+    /// Returns the bucket that the grants of a user imply for the protocol with this usual bucket, if they imply any.
+    fn place(&self, user: &User, usual: &str) -> Option<String> {
+        let named = self.named_buckets(user);
+        let may_use_usual = user.is_admin || self.grants(user).iter().any(|grant| grant.buckets.contains(usual));
+        if named.iter().any(|name| name == usual) || (named.is_empty() && may_use_usual) {
+            return Some(usual.to_owned());
+        }
+        named.first().cloned()
+    }
+
+    fn grants(&self, user: &User) -> Vec<KeyGrant> {
         let roles = user.roles.iter().filter_map(|role| self.records.get(&RecordName::Role(role.clone())));
         let of_roles = roles.flat_map(|record| if let Record::Role(role) = record { &role.grants[..] } else { &[] });
-        let named = user.grants.iter().chain(of_roles).filter_map(|grant| grant.buckets.only_name());
-        let mut names: Vec<String> = named.map(str::to_owned).collect();
-        names.sort_by_key(|name| user.keyspace.as_ref() != Some(name));
+        user.grants.iter().chain(of_roles).cloned().collect()
+    }
+
+    /// Returns the buckets that the grants of a user and its roles name exactly.
+    fn named_buckets(&self, user: &User) -> Vec<String> {
+        let grants = self.grants(user);
+        let mut names: Vec<String> = grants.iter().filter_map(|it| it.buckets.only_name()).map(str::to_owned).collect();
+        names.sort_by_key(|name| user.residence != Residence::FirstGrant(name.clone()));
         names
     }
 

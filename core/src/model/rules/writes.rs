@@ -118,7 +118,9 @@ impl Model {
             KeyspaceWrite::CreateYielding { created_ms, keep_ms } => {
                 if self.bucket(name).is_err() {
                     self.create(name, None, None, false, *created_ms)?;
-                    self.begin_history(name, *keep_ms)?;
+                }
+                if self.history(name).is_err() {
+                    self.set_history(name, Some(*keep_ms), answer)?;
                     self.keyspace_mut(name)?.yields = true;
                 }
                 Outcome::Done

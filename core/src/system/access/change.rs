@@ -1,4 +1,4 @@
-//! The write that changes users, roles and revoked certificates.
+//! The write that changes users, roles and the other records of access.
 //!
 //! It replaces whole records, on the condition that they are still as its author has read them. So the rules of etcd
 //! and Redis stay outside of the state machine, and the write can be repeated.
@@ -8,12 +8,16 @@ use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::Privileges;
 use super::users::check_name_and_grants;
-use super::{NAME_BYTES_MAX, RECORD_BYTES_MAX, RECORDS_BYTES_MAX, RECORDS_MAX, Role, User};
-use crate::codec::{Codec, codec};
+use super::{
+    Issuer, NAME_BYTES_MAX, Privileges, RECORD_BYTES_MAX, RECORDS_BYTES_MAX, RECORDS_MAX, Residence, Role, User,
+};
+use crate::codec::{Codec, Trailing, codec};
 use crate::error::Error;
-use crate::system::{Identities, Identity, Members};
+use crate::sorted::SortedSet;
+use crate::system::revoked::RevokedNames;
+use crate::system::{Identities, Identity, Members, TokenHash};
+use crate::wire::format::{FORMAT_WITH_FORKS, FORMAT_WITH_HOMES};
 
 /// A write has room for the largest record while it is below this size.
 const FULL_BYTES: usize = 64 << 10;
@@ -27,6 +31,12 @@ pub enum Record {
     Role(Arc<Role>),
     /// A client certificate that is refused: its serial number in hexadecimal, a space, and its name.
     RevokedCertificate(String),
+    /// An identity provider.
+    Issuer(Arc<Issuer>),
+    /// The name of a certificate that has the rights of a member, also on nodes that require an admission.
+    AdmittedNode(String),
+    /// A bucket whose maximum size only an administrator of the cluster can change.
+    BoundQuota(String),
 }
 
 /// The key of a [`Record`].
@@ -36,6 +46,9 @@ pub enum RecordName {
     User(String),
     Role(String),
     RevokedCertificate(String),
+    Issuer(String),
+    AdmittedNode(String),
+    BoundQuota(String),
 }
 
 /// Changes of some records, which take effect together or not at all.
@@ -44,6 +57,16 @@ pub struct AccessChange {
     edits: Vec<Edit>,
     /// Whether callers need credentials from now on. Nothing takes that back.
     pub enforces: bool,
+    names: Trailing<FormerNames>,
+}
+
+/// What a change adds to the revoked names, beside the names of the users that it removes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct FormerNames {
+    /// The removed users that no certificate has ever authenticated. Their names need not be remembered for ever.
+    without_certificates: Vec<String>,
+    /// The names that a backup has.
+    restored: RevokedNames,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -54,9 +77,20 @@ struct Edit {
     record: Option<Record>,
 }
 
-codec! { enum Record { 0: User(user), 1: Role(role), 2: RevokedCertificate(name) } }
-codec! { enum RecordName { 0: User(name), 1: Role(name), 2: RevokedCertificate(name) } }
-codec! { struct AccessChange { edits, enforces } }
+codec! {
+    enum Record {
+        0: User(user), 1: Role(role), 2: RevokedCertificate(name), 3: Issuer(issuer), 4: AdmittedNode(name),
+        5: BoundQuota(bucket),
+    }
+}
+codec! {
+    enum RecordName {
+        0: User(name), 1: Role(name), 2: RevokedCertificate(name), 3: Issuer(name), 4: AdmittedNode(name),
+        5: BoundQuota(bucket),
+    }
+}
+codec! { struct AccessChange { edits, enforces, names } }
+codec! { struct FormerNames { without_certificates, restored } }
 codec! { struct Edit { name, former, record } }
 
 impl From<User> for Record {
@@ -71,6 +105,12 @@ impl From<Role> for Record {
     }
 }
 
+impl From<Issuer> for Record {
+    fn from(issuer: Issuer) -> Record {
+        Record::Issuer(issuer.into())
+    }
+}
+
 impl Record {
     /// Returns its key.
     pub fn name(&self) -> RecordName {
@@ -78,6 +118,9 @@ impl Record {
             Record::User(user) => RecordName::User(user.name.clone()),
             Record::Role(role) => RecordName::Role(role.name.clone()),
             Record::RevokedCertificate(name) => RecordName::RevokedCertificate(name.clone()),
+            Record::Issuer(issuer) => RecordName::Issuer(issuer.name.clone()),
+            Record::AdmittedNode(name) => RecordName::AdmittedNode(name.clone()),
+            Record::BoundQuota(bucket) => RecordName::BoundQuota(bucket.clone()),
         }
     }
 
@@ -86,14 +129,15 @@ impl Record {
         match self {
             Record::User(user) => user.validate()?,
             Record::Role(role) => check_name_and_grants(&role.name, &role.grants)?,
-            Record::RevokedCertificate(name) if name.len() > 4 * NAME_BYTES_MAX => {
+            Record::Issuer(issuer) => issuer.validate()?,
+            Record::RevokedCertificate(name) | Record::AdmittedNode(name) if name.len() > 4 * NAME_BYTES_MAX => {
                 return Err(Error::invalid("the name or the serial number of the certificate is too long"));
             }
-            Record::RevokedCertificate(_) => {}
+            Record::RevokedCertificate(_) | Record::AdmittedNode(_) | Record::BoundQuota(_) => {}
         }
-        // The keyspace is added after this check, and the stored record must pass it again at each start.
-        let keyspace_bytes = if let Record::User(user) = self { user.keyspace.encoded_len() } else { 0 };
-        match self.encoded_len() - keyspace_bytes {
+        // The home is added after this check, and the stored record must pass it again at each start.
+        let home_bytes = if let Record::User(user) = self { user.residence.encoded_len() } else { 0 };
+        match self.encoded_len() - home_bytes {
             ..=RECORD_BYTES_MAX => Ok(()),
             bytes => Err(Error::invalid(format!("the rules have {bytes} bytes; the maximum is {RECORD_BYTES_MAX}"))),
         }
@@ -119,9 +163,55 @@ impl AccessChange {
         former.is_some()
     }
 
+    /// Returns the names of the users that it removes.
+    pub fn removed_users(&self) -> impl Iterator<Item = &str> {
+        self.edits.iter().filter_map(|edit| match (&edit.name, &edit.record) {
+            (RecordName::User(name), None) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Says that no certificate has ever authenticated a user that it removes.
+    pub fn note_without_certificate(&mut self, user: String) {
+        self.names.0.get_or_insert_default().without_certificates.push(user);
+    }
+
+    /// Returns the changes that give a cluster the revoked names of a backup. The users of the backup count as revoked,
+    /// too, unless they will exist in that cluster.
+    pub fn of_revoked_names(archived: &Identities, will_exist: impl Fn(&User) -> bool) -> Vec<AccessChange> {
+        let mut names = RevokedNames::clone(&archived.revoked_names);
+        for user in archived.users() {
+            if will_exist(user) {
+                names.remove(&user.name);
+            } else {
+                names.insert(&remembered(user));
+            }
+        }
+        let change = |restored| AccessChange {
+            names: Trailing(Some(FormerNames { restored, ..FormerNames::default() })),
+            ..AccessChange::default()
+        };
+        names.parts().map(change).collect()
+    }
+
+    /// Returns the names that it takes from a backup.
+    pub(crate) fn restored_names(&self) -> Option<&RevokedNames> {
+        self.names.0.as_ref().map(|names| &names.restored).filter(|restored| !restored.is_empty())
+    }
+
+    /// Returns the format that the cluster needs for it.
+    pub(crate) fn format(&self) -> u16 {
+        let needs_homes = |edit: &Edit| match (&edit.name, &edit.record) {
+            (RecordName::User(_), Some(Record::User(user))) => user.stored_home().is_some(),
+            (RecordName::User(_) | RecordName::Role(_) | RecordName::RevokedCertificate(_), _) => false,
+            (RecordName::Issuer(_) | RecordName::AdmittedNode(_) | RecordName::BoundQuota(_), _) => true,
+        };
+        if self.names.0.is_some() || self.edits.iter().any(needs_homes) { FORMAT_WITH_HOMES } else { FORMAT_WITH_FORKS }
+    }
+
     /// Returns whether it changes nothing.
     pub fn is_empty(&self) -> bool {
-        self.edits.is_empty() && !self.enforces
+        self.edits.is_empty() && !self.enforces && self.restored_names().is_none()
     }
 
     /// Returns whether further records need another write.
@@ -156,7 +246,7 @@ impl Members {
     pub(crate) fn change_access(&mut self, change: &AccessChange) -> Result<Vec<RecordName>, Error> {
         let before = self.identities.clone();
         let is_done = change.edits.iter().all(|edit| before.record(&edit.name) == edit.record);
-        if is_done && (before.is_enforced || !change.enforces) {
+        if is_done && (before.is_enforced || !change.enforces) && change.restored_names().is_none() {
             return Ok(Vec::new());
         }
         if change.edits.iter().any(|edit| hash_in(&before, &edit.name) != edit.former) {
@@ -166,10 +256,15 @@ impl Members {
         let mut changed = if before.has_records { Vec::new() } else { before.records().map(|it| it.name()).collect() };
         self.identities.has_records = true;
         self.identities.is_enforced |= change.enforces;
+        let without_certificates: SortedSet<&String> =
+            change.names.0.iter().flat_map(|names| &names.without_certificates).collect();
         for edit in &change.edits {
-            self.apply_edit(edit, &mut changed)?;
+            self.apply_edit(edit, &without_certificates, &mut changed)?;
         }
-        self.keep_keyspaces(&before, change, &mut changed);
+        if let Some(restored) = change.restored_names() {
+            Arc::make_mut(&mut self.identities.revoked_names).merge(restored)?;
+        }
+        self.keep_homes(&before, change, &mut changed);
         self.identities.check_room()?;
         let is_admin = |edit: &Edit| matches!(before.record(&edit.name), Some(Record::User(user)) if user.is_admin);
         if !before.is_enforced || change.edits.iter().any(is_admin) {
@@ -179,8 +274,8 @@ impl Members {
         Ok(changed)
     }
 
-    /// Another order of grants must not move running clients to another keyspace.
-    fn keep_keyspaces(&mut self, before: &Identities, change: &AccessChange, changed: &mut Vec<RecordName>) {
+    /// A change of grants must not move running clients to another bucket.
+    fn keep_homes(&mut self, before: &Identities, change: &AccessChange, changed: &mut Vec<RecordName>) {
         let affected = change.edits.iter().flat_map(|edit| match &edit.name {
             RecordName::User(name) => Vec::from_iter(before.user(name)),
             RecordName::Role(name) if edit.former.is_some() => {
@@ -190,31 +285,50 @@ impl Members {
         });
         for former in affected {
             let Some(user) = self.identities.user(&former.name) else { continue };
-            let keyspace = Privileges::of(former, before).named_buckets().next().map(str::to_owned);
-            let place =
-                Privileges::of(user, &self.identities).named_buckets().position(|it| Some(it) == keyspace.as_deref());
-            if place > Some(0) {
+            let after = Privileges::of(user, &self.identities);
+            let former = Privileges::of(former, before);
+            let residence = if self.format >= FORMAT_WITH_HOMES {
+                after.home_to_keep(&former).map(Residence::Stored)
+            } else {
+                let first = former.named_buckets().next();
+                let is_displaced = after.named_buckets().position(|name| Some(name) == first) > Some(0);
+                if is_displaced { first.map(|first| Residence::FirstGrant(first.to_owned())) } else { None }
+            };
+            if let Some(residence) = residence {
                 changed.push(RecordName::User(user.name.clone()));
-                self.identities.insert(User { keyspace, ..User::clone(user) }.into());
+                self.identities.insert(User { residence, ..User::clone(user) }.into());
             }
         }
     }
 
-    fn apply_edit(&mut self, Edit { name, record, .. }: &Edit, changed: &mut Vec<RecordName>) -> Result<(), Error> {
+    fn apply_edit(
+        &mut self,
+        Edit { name, record, .. }: &Edit,
+        without_certificates: &SortedSet<&String>,
+        changed: &mut Vec<RecordName>,
+    ) -> Result<(), Error> {
         match (self.identities.remove(name), record) {
             (_, Some(Record::User(user))) => {
-                if let Some(missing) = user.roles.iter().find(|role| self.identities.role(role).is_none()) {
-                    return Err(Error::NotFound(format!("there is no role {missing}")));
-                }
-                self.revoked.check_room(&remembered(user), &self.identities)?;
+                self.identities.check_roles(&user.roles)?;
+                self.identities.revoked_names.check_room(&remembered(user), &self.identities)?;
             }
-            (Some(Record::User(user)), None) => self.revoked.insert(&remembered(&user)),
+            (_, Some(Record::Issuer(issuer))) => self.identities.check_roles(issuer.roles())?,
+            (Some(Record::User(user)), None) if without_certificates.contains(&user.name) => {
+                self.identities.remember(&Identity { token: Some(TokenHash::default()), ..user.identity() });
+            }
+            (Some(Record::User(user)), None) => self.identities.remember(&remembered(&user)),
             (Some(Record::Role(role)), None) => {
                 for holder in self.identities.clone().users().filter(|user| user.roles.contains(&role.name)) {
                     let mut holder = User::clone(holder);
                     holder.roles.retain(|other| *other != role.name);
                     changed.push(RecordName::User(holder.name.clone()));
                     self.identities.insert(holder.into());
+                }
+                for issuer in self.identities.clone().issuers().filter(|it| it.roles().any(|own| *own == role.name)) {
+                    let mut issuer = Issuer::clone(issuer);
+                    issuer.rules.iter_mut().for_each(|rule| rule.roles.retain(|other| *other != role.name));
+                    changed.push(RecordName::Issuer(issuer.name.clone()));
+                    self.identities.insert(issuer.into());
                 }
             }
             _ => {}
@@ -234,6 +348,11 @@ pub(in crate::system) fn remembered(user: &User) -> Identity {
 }
 
 impl Identities {
+    fn check_roles<'a>(&self, roles: impl IntoIterator<Item = &'a String>) -> Result<(), Error> {
+        let missing = roles.into_iter().find(|role| self.role(role).is_none());
+        missing.map_or(Ok(()), |missing| Err(Error::NotFound(format!("there is no role {missing}"))))
+    }
+
     pub(super) fn check_room(&self) -> Result<(), Error> {
         if self.count <= RECORDS_MAX && self.bytes <= RECORDS_BYTES_MAX {
             return Ok(());

@@ -66,17 +66,28 @@ impl BucketRights {
     }
 
     fn allows_write(&self, write: &Write) -> bool {
+        if write.concerns_only_a_lease() {
+            return self.allows_lease_write(write);
+        }
         if write.permission() != Some(Permission::Write) || self.write.is_empty() {
             return false;
         }
         match write {
-            // The applier checks the keys of the lease against these.
-            Write::Keyspace(KeyspaceWrite::RevokeWithin { keys, .. }) => *keys == self.write,
             // Functions and imports affect all users of a bucket, and only executors send the writes of rounds.
             Write::Edits(_) | Write::LoggedRound(_) | Write::SetFunctions { .. } | Write::Replicate { .. } => {
                 self.read.is_everything() && self.write.is_everything()
             }
             write => self.allows_uses(write),
+        }
+    }
+
+    /// As in etcd, a reader may have leases, because etcd's libraries take one even to observe an election. The
+    /// caller's node checks the keys of a lease that it renews.
+    fn allows_lease_write(&self, write: &Write) -> bool {
+        match write {
+            // The applier checks the keys of the lease against these.
+            Write::Keyspace(KeyspaceWrite::RevokeWithin { keys, .. }) => self.has_keys() && *keys == self.write,
+            _ => self.has_keys(),
         }
     }
 

@@ -1,4 +1,4 @@
-//! All users, roles and revoked certificates of a cluster. Copies share what they have in common.
+//! All users, roles and other records of access in a cluster. Copies share what they have in common.
 //!
 //! Until its first [`AccessChange`](super::AccessChange), a cluster has only identities, which the record of the
 //! members holds in the form of `system::identities`. From then on, each [`Record`] has a key of its own in the store.
@@ -8,10 +8,11 @@ use std::sync::Arc;
 use bytes::BufMut;
 use imbl::{OrdMap, OrdSet};
 
-use super::{Record, RecordName, Role, Secret, User};
+use super::{Issuer, Record, RecordName, Role, Secret, User};
 use crate::codec::{Codec, Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::IDENTITIES_BYTES_MAX;
+use crate::system::revoked::RevokedNames;
 use crate::system::{Identity, TokenHash};
 
 /// All identities of a cluster.
@@ -28,6 +29,11 @@ pub struct Identities {
     tokens: OrdSet<(TokenHash, Arc<str>)>,
     roles: OrdMap<Arc<str>, Arc<Role>>,
     revoked_certificates: OrdSet<Arc<str>>,
+    issuers: OrdMap<Arc<str>, Arc<Issuer>>,
+    admitted_nodes: OrdSet<Arc<str>>,
+    bound_quotas: OrdSet<Arc<str>>,
+    /// The names of former users. They are no records, and the store keeps them with the members.
+    pub(in crate::system) revoked_names: Arc<RevokedNames>,
 }
 
 impl Identities {
@@ -92,10 +98,41 @@ impl Identities {
         self.revoked_certificates.contains(certificate)
     }
 
+    pub fn issuers(&self) -> impl Iterator<Item = &Arc<Issuer>> {
+        self.issuers.values()
+    }
+
+    pub fn issuer(&self, name: &str) -> Option<&Arc<Issuer>> {
+        self.issuers.get(name)
+    }
+
+    pub fn has_issuers(&self) -> bool {
+        !self.issuers.is_empty()
+    }
+
+    /// See [`Record::AdmittedNode`].
+    pub fn is_admitted(&self, certificate_name: &str) -> bool {
+        self.admitted_nodes.contains(certificate_name)
+    }
+
+    pub fn admitted_nodes(&self) -> impl Iterator<Item = &str> {
+        self.admitted_nodes.iter().map(|name| &**name)
+    }
+
+    /// See [`Record::BoundQuota`].
+    pub fn is_quota_bound(&self, bucket: &str) -> bool {
+        self.bound_quotas.contains(bucket)
+    }
+
     /// Returns all records. None depends on a later one.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         let certificates = self.revoked_certificates.iter().map(|name| Record::RevokedCertificate(name.to_string()));
-        certificates.chain(self.roles().cloned().map(Record::Role)).chain(self.users().cloned().map(Record::User))
+        certificates
+            .chain(self.admitted_nodes.iter().map(|name| Record::AdmittedNode(name.to_string())))
+            .chain(self.bound_quotas.iter().map(|bucket| Record::BoundQuota(bucket.to_string())))
+            .chain(self.roles().cloned().map(Record::Role))
+            .chain(self.issuers().cloned().map(Record::Issuer))
+            .chain(self.users().cloned().map(Record::User))
     }
 
     pub fn record(&self, name: &RecordName) -> Option<Record> {
@@ -105,6 +142,9 @@ impl Identities {
             RecordName::RevokedCertificate(name) => {
                 self.is_revoked(name).then(|| Record::RevokedCertificate(name.clone()))
             }
+            RecordName::Issuer(name) => self.issuer(name).cloned().map(Record::Issuer),
+            RecordName::AdmittedNode(name) => self.is_admitted(name).then(|| Record::AdmittedNode(name.clone())),
+            RecordName::BoundQuota(bucket) => self.is_quota_bound(bucket).then(|| Record::BoundQuota(bucket.clone())),
         }
     }
 
@@ -121,6 +161,9 @@ impl Identities {
             }
             Record::Role(role) => drop(self.roles.insert(role.name.as_str().into(), role)),
             Record::RevokedCertificate(name) => drop(self.revoked_certificates.insert(name.into())),
+            Record::Issuer(issuer) => drop(self.issuers.insert(issuer.name.as_str().into(), issuer)),
+            Record::AdmittedNode(name) => drop(self.admitted_nodes.insert(name.into())),
+            Record::BoundQuota(bucket) => drop(self.bound_quotas.insert(bucket.into())),
         }
     }
 
@@ -135,6 +178,9 @@ impl Identities {
             }
             Record::Role(role) => drop(self.roles.remove(role.name.as_str())),
             Record::RevokedCertificate(name) => drop(self.revoked_certificates.remove(name.as_str())),
+            Record::Issuer(issuer) => drop(self.issuers.remove(issuer.name.as_str())),
+            Record::AdmittedNode(name) => drop(self.admitted_nodes.remove(name.as_str())),
+            Record::BoundQuota(bucket) => drop(self.bound_quotas.remove(bucket.as_str())),
         }
         Some(record)
     }
@@ -186,6 +232,16 @@ impl Identities {
         self.iter().for_each(|identity| identity.encode(out));
     }
 
+    /// Appends the names of former users, which an archive has behind the identities.
+    pub(crate) fn encode_revoked_names(&self, out: &mut Vec<u8>) {
+        self.revoked_names.put(out);
+    }
+
+    pub(crate) fn take_revoked_names(&mut self, input: &mut Cursor) -> Result<(), DecodeError> {
+        self.revoked_names = Codec::take(input, 0)?;
+        Ok(())
+    }
+
     pub(in crate::system) fn encoded_len(&self) -> usize {
         2 + self.iter().map(Identity::encoded_len).sum::<usize>()
     }
@@ -193,7 +249,10 @@ impl Identities {
     /// Returns the part that the store keeps with the members.
     pub(in crate::system) fn without_records(&self) -> Identities {
         let Identities { is_enforced, has_records, .. } = *self;
-        if has_records { Identities { is_enforced, has_records, ..Identities::default() } } else { self.clone() }
+        if !has_records {
+            return self.clone();
+        }
+        Identities { is_enforced, has_records, revoked_names: Arc::clone(&self.revoked_names), ..Identities::default() }
     }
 
     pub(crate) fn take(input: &mut Cursor) -> Result<Identities, DecodeError> {

@@ -54,6 +54,14 @@ codec! { enum Buckets { 0: Named(pattern), 1: Databases } }
 codec! { enum Level { 0: Read, 1: WriteOnly, 2: Write, 3: Admin } }
 
 impl Buckets {
+    /// A user with its own database 0 has no other databases, or `SELECT 1` would take it outside of its quota.
+    pub(super) fn at_home(&self, redis_home: Option<&str>) -> Buckets {
+        match (self, redis_home) {
+            (Buckets::Databases, Some(home)) => Buckets::Named(home.to_owned()),
+            (Buckets::Databases, None) | (Buckets::Named(_), _) => self.clone(),
+        }
+    }
+
     /// Returns the name of the bucket, if it is only one.
     pub fn only_name(&self) -> Option<&str> {
         match self {
@@ -125,6 +133,11 @@ impl From<Grant> for KeyGrant {
 }
 
 impl KeyGrant {
+    /// Returns the grant as it takes effect for a user with this database 0.
+    pub(super) fn at_home(&self, redis_home: Option<&str>) -> KeyGrant {
+        KeyGrant { buckets: self.buckets.at_home(redis_home), ..self.clone() }
+    }
+
     /// Returns whether it covers all keys. No key is empty, so etcd's clients name all keys from `\0` on.
     pub fn has_all_keys(&self) -> bool {
         self.keys.end.is_none() && self.keys.start.as_deref().is_none_or(|start| start <= [0].as_slice())

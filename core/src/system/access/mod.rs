@@ -2,6 +2,7 @@
 //! the ACLs of Redis are views of it.
 //!
 //! - `users` and `grants` have the stored records, and `directory` holds all of them;
+//! - `homes` says which buckets the clients of a user get, and `issuers` has the identity providers;
 //! - `change` is the write that replaces some records;
 //! - `privileges` resolves the roles of a user, and `key_set` merges the ranges for one bucket;
 //! - `checks` decides whether these allow an operation, and `lock_queues` adds what the waiters of a lock need.
@@ -10,6 +11,8 @@ mod change;
 mod checks;
 pub(super) mod directory;
 mod grants;
+mod homes;
+mod issuers;
 mod key_set;
 mod lock_queues;
 mod privileges;
@@ -20,12 +23,14 @@ mod users;
 pub(super) use change::remembered;
 pub use change::{AccessChange, Record, RecordName};
 pub use grants::{Buckets, KeyGrant, Level};
+pub use homes::{CONSUL_BUCKET, ETCD_BUCKET, Home, Residence};
+pub use issuers::{ClaimRule, Issuer, KeySource};
 pub use key_set::KeySet;
 pub(crate) use lock_queues::is_place;
 pub use privileges::{BucketRights, Privileges};
 pub use users::{Channels, Role, Secret, SecretKind, User};
 
-/// The most users, roles and revoked certificates of a cluster together.
+/// The most [records](Record) of a cluster, such as users and roles.
 pub const RECORDS_MAX: usize = 30_000;
 /// Their total size. Each node holds them in memory, and can send them in one message.
 pub const RECORDS_BYTES_MAX: usize = 8 << 20;

@@ -42,10 +42,26 @@ impl Privileges {
     pub fn of(user: &Arc<User>, identities: &Identities) -> Privileges {
         let roles = user.roles.iter().filter_map(|name| identities.role(name).cloned()).collect();
         let mut privileges = Privileges { user: Arc::clone(user), roles, is_restricted: false };
+        if let Some(home) = user.redis_home() {
+            privileges.confine_databases(home);
+        }
         let has_narrow_grant = privileges.grants().any(|grant| grant.whole_permission().is_none());
         privileges.is_restricted =
             !user.is_admin && (has_narrow_grant || user.commands.is_some() || user.channels.is_some());
         privileges
+    }
+
+    /// Lets the grants and the channels for all databases of Redis cover only the user's own one.
+    fn confine_databases(&mut self, home: &str) {
+        let confined = |grants: &[KeyGrant]| grants.iter().map(|grant| grant.at_home(Some(home))).collect();
+        let user = Arc::make_mut(&mut self.user);
+        user.grants = confined(&user.grants);
+        if let Some(channels) = &mut user.channels {
+            channels.buckets = channels.buckets.at_home(Some(home));
+        }
+        for role in &mut self.roles {
+            *role = Role { name: role.name.clone(), grants: confined(&role.grants) }.into();
+        }
     }
 
     /// Returns all grants.
@@ -56,12 +72,6 @@ impl Privileges {
     /// Returns the grants for a bucket.
     pub fn grants_in(&self, bucket: &str) -> impl Iterator<Item = &KeyGrant> {
         self.grants().filter(move |grant| grant.buckets.contains(bucket))
-    }
-
-    /// Returns the buckets that its grants name without a wildcard, beginning with its own keyspace.
-    pub fn named_buckets(&self) -> impl Iterator<Item = &str> {
-        let names = || self.grants().filter_map(|grant| grant.buckets.only_name());
-        self.user.keyspace.as_deref().filter(|own| names().any(|name| name == *own)).into_iter().chain(names())
     }
 
     /// Returns whether a check needs more than [`Privileges::may`].

@@ -108,7 +108,7 @@ fn the_last_administrator_cannot_be_locked_out() {
 }
 
 #[test]
-fn a_user_of_the_maximum_size_stays_valid_when_its_keyspace_is_kept() {
+fn a_user_of_the_maximum_size_stays_valid_when_its_home_is_kept() {
     let with_rule = |bytes: usize| User {
         grants: ["first:read", "second:read"].map(|grant| grant.parse().unwrap()).into(),
         commands: Some(vec!["+".repeat(bytes)]),
@@ -121,6 +121,24 @@ fn a_user_of_the_maximum_size_stays_valid_when_its_keyspace_is_kept() {
     user.grants.reverse();
     members.change_access(&putting(&members, user)).unwrap();
     let stored = members.identities().user("app").unwrap();
-    assert_eq!(stored.keyspace.as_deref(), Some("first"));
+    assert_eq!(stored.stored_home().map(|home| home.etcd.as_str()), Some("first"));
     assert!(is_valid(stored));
+}
+
+#[test]
+fn only_the_names_of_users_with_certificates_are_remembered_for_ever() {
+    let mut members = members();
+    let mut add_and_remove = |name: &str, had_certificate: bool| {
+        let user = User { by_certificate: true, ..User::new(name.to_owned(), 2) };
+        members.change_access(&putting(&members, user)).unwrap();
+        let mut removal = AccessChange::default();
+        removal.remove(members.identities(), RecordName::User(name.to_owned()));
+        if !had_certificate {
+            removal.note_without_certificate(name.to_owned());
+        }
+        members.change_access(&removal).unwrap();
+    };
+    add_and_remove("with", true);
+    (0..5_000).for_each(|number| add_and_remove(&format!("job-{number}"), false));
+    assert_eq!(["with", "job-0", "job-4999"].map(|name| members.has_or_had_identity(name)), [true, false, true]);
 }

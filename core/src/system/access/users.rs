@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{Buckets, KEY_GRANTS_MAX, KeyGrant, NAME_BYTES_MAX, ROLES_MAX, SECRETS_MAX};
+use super::{Buckets, KEY_GRANTS_MAX, KeyGrant, NAME_BYTES_MAX, ROLES_MAX, Residence, SECRETS_MAX};
 use crate::codec::codec;
 use crate::error::Error;
 use crate::operation::Owner;
@@ -39,8 +39,8 @@ pub struct User {
     pub commands: Option<Vec<String>>,
     /// Its channels in Redis. With None, its grants cover the names of channels as they cover keys.
     pub channels: Option<Channels>,
-    /// The bucket that its grants named first before they were changed. Its clients of etcd's API stay there.
-    pub keyspace: Option<String>,
+    /// Its home, or how that follows from its grants.
+    pub residence: Residence,
 }
 
 /// The channels that a user may publish on and subscribe to.
@@ -88,7 +88,7 @@ pub struct Role {
 codec! {
     struct User {
         name, owner, created_ms, expires_ms, is_admin, is_enabled, by_certificate, has_expiring_logins, secrets, grants,
-        roles, commands, channels, keyspace,
+        roles, commands, channels, residence,
     }
 }
 codec! { struct Owner { 0 } }
@@ -134,7 +134,7 @@ impl From<&Identity> for User {
             roles: Vec::new(),
             commands: None,
             channels: None,
-            keyspace: None,
+            residence: Residence::ByGrants,
         }
     }
 }
@@ -156,7 +156,7 @@ impl User {
             token: self.secrets.last().map(|secret| secret.hash).or(without_secret),
             is_admin: self.is_admin && is_unrestricted,
             grants: if is_unrestricted {
-                self.grants.iter().flat_map(KeyGrant::released).collect()
+                self.grants.iter().flat_map(|grant| grant.at_home(self.redis_home()).released()).collect()
             } else {
                 Vec::new()
             },
@@ -217,6 +217,6 @@ pub(super) fn check_name_and_grants(name: &str, grants: &[KeyGrant]) -> Result<(
     grants.iter().try_for_each(KeyGrant::validate).map_err(|why| Error::invalid(format!("invalid grant: {why}")))
 }
 
-fn check_count(name: &str, what: &str, count: usize, max: usize) -> Result<(), Error> {
+pub(super) fn check_count(name: &str, what: &str, count: usize, max: usize) -> Result<(), Error> {
     if count > max { Err(Error::invalid(format!("{name} has {count} {what}; the maximum is {max}"))) } else { Ok(()) }
 }

@@ -57,6 +57,13 @@ pub(crate) struct ChangeArgs {
     /// Refuse it this long from now, such as 90d, or `never`
     #[arg(long, value_name = "TIME", value_parser = parse_ttl_or_none, group = "change")]
     expires: Option<u64>,
+    /// Move its clients of etcd and Consul to this bucket; its keys stay where they are
+    #[arg(long, value_name = "BUCKET", group = "change")]
+    home: Option<String>,
+    /// Make the home, or this bucket, its only Redis database; `default` gives it the shared ones
+    #[arg(long, value_name = "BUCKET", num_args = 0..=1, require_equals = true, default_missing_value = "")]
+    #[arg(group = "change")]
+    redis_home: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -111,6 +118,8 @@ async fn update(context: &mut Context, args: ChangeArgs) -> Result<(), Failure> 
         admin: (args.admin || args.no_admin).then_some(args.admin),
         disabled: (args.disable || args.enable).then_some(args.disable),
         ttl_ms: args.expires,
+        home: args.home,
+        redis_home: args.redis_home,
     };
     let token = context.client.update_token(request).await.map_err(|error| failed(context, "token", &what, &error))?;
     print_all(context, &[token])

@@ -1,5 +1,6 @@
 //! `drey token`: creates, lists and revokes tokens.
 
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
@@ -8,9 +9,11 @@ use drey_client::Code;
 use drey_client::internal::Cause;
 use drey_client::proto::{CreateTokenRequest, Token, TokenSecret};
 use drey_core::internal::access::KeyGrant;
+use drey_service::internal::users::UNCONFIRMED;
 use drey_service::text::duration;
 use serde::Serialize;
 
+use super::homes::{self, HomeArgs, HomeLine};
 use crate::output::printable;
 use crate::{Context, Exit, Failure};
 
@@ -54,7 +57,7 @@ pub struct CreateArgs {
     /// Allow everything: all buckets, and changes of the cluster
     #[arg(long)]
     admin: bool,
-    /// Create no token, and accept a client certificate with this name instead
+    /// Create no token, and accept a client certificate with this name or SPIFFE ID instead
     #[arg(long)]
     certificate: bool,
     /// Also accept NAME with the password in this file, for Redis, etcd and HTTP; - means stdin
@@ -65,6 +68,8 @@ pub struct CreateArgs {
     /// Refuse the token after this time, such as 12h or 90d
     #[arg(long, value_name = "TIME", value_parser = duration::parse_ttl_ms, allow_hyphen_values = true)]
     expires: Option<u64>,
+    #[command(flatten)]
+    home: HomeArgs,
 }
 
 /// Arguments of `drey token revoke`.
@@ -96,6 +101,8 @@ struct TokenLine<'a> {
     secrets: Vec<SecretLine>,
     disabled: bool,
     commands: &'a [String],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    home: Option<HomeLine<'a>>,
 }
 
 #[derive(Serialize)]
@@ -121,6 +128,7 @@ impl<'a> From<&'a Token> for TokenLine<'a> {
             secrets: token.secrets.iter().map(secret).collect(),
             disabled: token.disabled,
             commands: &token.commands,
+            home: token.home.as_ref().map(HomeLine::from),
         }
     }
 }
@@ -149,14 +157,24 @@ pub(super) fn read_password(path: &Path) -> Result<String, Failure> {
 }
 
 async fn create(context: &mut Context, args: CreateArgs) -> Result<(), Failure> {
-    let CreateArgs { name, grants, roles, admin, certificate, password_file, expires } = args;
+    let CreateArgs { name, grants, roles, admin, certificate, password_file, expires, home } = args;
+    let HomeArgs { home, redis_home } = home;
     let password = password_file.as_deref().map(read_password).transpose()?;
     let grants = grants.iter().map(ToString::to_string).collect();
-    let request =
-        CreateTokenRequest { name: name.clone(), grants, admin, certificate, ttl_ms: expires, password, roles };
-    let created = context.client.create_token(request).await;
+    let request = CreateTokenRequest {
+        name: name.clone(),
+        grants,
+        admin,
+        certificate,
+        ttl_ms: expires,
+        password,
+        roles,
+        home,
+        redis_home,
+    };
+    let created = context.client.create_identity(request).await;
     let what = format!("cannot create a token for {name}");
-    let token = created.map_err(|error| {
+    let created = created.map_err(|error| {
         Failure::of_call(what, &error, |code| match code {
             Code::Refused if Cause::of(&error) == Some(Cause::NoAdministrator) => {
                 context.suggest("token create admin --admin")
@@ -165,7 +183,20 @@ async fn create(context: &mut Context, args: CreateArgs) -> Result<(), Failure> 
             code => context.suggest_for(code),
         })
     })?;
-    print_new(context, &name, token.as_deref(), &format!("a client's certificate with the name {name} is accepted now"))
+    if !created.unconfirmed_members.is_empty() {
+        // The token is alone on stdout.
+        let members = printable(created.unconfirmed_members.join(", ").as_bytes());
+        _ = writeln!(
+            std::io::stderr(),
+            "warning: these members have not confirmed the first token: {members}\n  {UNCONFIRMED}"
+        );
+    }
+    print_new(
+        context,
+        &name,
+        created.token.as_deref(),
+        &format!("a client's certificate with the name {name} is accepted now"),
+    )
 }
 
 pub(super) fn print_new(
@@ -191,7 +222,9 @@ async fn ls(context: &mut Context) -> Result<(), Failure> {
     }
     let revoked =
         listed.revoked_certificates.iter().map(|it| format!("revoked certificate: {}", printable(it.as_bytes())));
+    let admitted = listed.admitted_nodes.iter().map(|it| format!("admitted node: {}", printable(it.as_bytes())));
     Ok(revoked
+        .chain(admitted)
         .chain(listed.is_pending.then(|| NOT_ENFORCED.to_owned()))
         .try_for_each(|line| context.output.line(&line))?)
 }
@@ -204,7 +237,7 @@ pub(super) fn print_all(context: &mut Context, tokens: &[Token]) -> Result<(), F
         return Ok(context.output.line("no tokens: everybody whom the nodes serve may use all buckets")?);
     }
     let rows = tokens.iter().flat_map(rows).collect();
-    Ok(context.output.table(&["NAME", "PROOF", "EXPIRES", "LAST USED", "ALLOWS"], &[], rows)?)
+    Ok(context.output.table(&["NAME", "PROOF", "EXPIRES", "LAST USED", "HOME", "ALLOWS"], &[], rows)?)
 }
 
 /// Returns a row for the identity, and one for each of its older secrets.
@@ -220,7 +253,8 @@ fn rows(token: &Token) -> Vec<Vec<String>> {
         let age = |used_ms| {
             format!("{} ago", duration::format(now_ms.saturating_sub(used_ms).max(1).next_multiple_of(1_000)))
         };
-        vec![token.name.clone(), proof.to_owned(), expires, used_ms.map_or("-".to_owned(), age), allows(token)]
+        let home = homes::cell(token.home.as_ref());
+        vec![token.name.clone(), proof.to_owned(), expires, used_ms.map_or("-".to_owned(), age), home, allows(token)]
     };
     match &token.secrets[..] {
         [] if token.certificate => vec![row("certificate", None, token.last_used_ms)],

@@ -122,6 +122,15 @@ pub struct LsArgs {
     version: scan::VersionOption,
 }
 
+/// Returns the text for a bucket's number of keys or bytes. `about` precedes a number that is complete.
+pub(crate) fn measured(bucket: &Bucket, about: &str, number: String) -> String {
+    match (bucket.is_size_hidden, bucket.is_lower_bound) {
+        (true, _) => "hidden".to_owned(),
+        (false, true) => format!("over {number}"),
+        (false, false) => format!("{about}{number}"),
+    }
+}
+
 /// A bucket in JSON.
 #[derive(Serialize)]
 struct BucketLine<'a> {
@@ -131,6 +140,10 @@ struct BucketLine<'a> {
     bytes_estimate: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     is_lower_bound: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_size_hidden: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_quota_bound: Option<bool>,
     created_ms: u64,
     created_version: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -168,6 +181,8 @@ impl<'a> From<&'a Bucket> for BucketLine<'a> {
             keys_estimate: bucket.keys_estimate,
             bytes_estimate: bucket.bytes_estimate,
             is_lower_bound: bucket.is_lower_bound.then_some(true),
+            is_size_hidden: bucket.is_size_hidden.then_some(true),
+            is_quota_bound: bucket.is_quota_bound.then_some(true),
             created_ms: bucket.created_ms,
             created_version: bucket.created_version,
             default_ttl_ms: bucket.default_ttl_ms,
@@ -262,12 +277,12 @@ pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failur
         return Ok(());
     }
     let row = |bucket: &Bucket| {
-        let about = if bucket.is_lower_bound { "over " } else { "~" };
+        let bound = if bucket.is_quota_bound { ", bound" } else { "" };
         vec![
             bucket.name.clone(),
-            format!("{about}{}", bucket.keys_estimate),
-            format!("{about}{}", format_bytes(bucket.bytes_estimate)),
-            bucket.max_bytes.map_or("-".to_owned(), format_bytes) + if bucket.evicts { ", evicts" } else { "" },
+            measured(bucket, "~", bucket.keys_estimate.to_string()),
+            measured(bucket, "~", format_bytes(bucket.bytes_estimate)),
+            bucket.max_bytes.map_or("-".to_owned(), format_bytes) + bound + if bucket.evicts { ", evicts" } else { "" },
             bucket.default_ttl_ms.map_or("-".to_owned(), duration::format),
             bucket.group.to_string(),
             bucket.history.map_or("-".to_owned(), |history| moment::format_keep(history.keep_ms)),

@@ -28,6 +28,12 @@ pub(crate) struct UpdateArgs {
     /// Refuse writes to the full bucket instead
     #[arg(long, group = "change", conflicts_with = "evict")]
     no_evict: bool,
+    /// Let only an administrator of the cluster change the maximum size, or drop or replace the bucket
+    #[arg(long, group = "change")]
+    bind_quota: bool,
+    /// Let the bucket's own administrators do that again
+    #[arg(long, group = "change", conflicts_with = "bind_quota")]
+    no_bind_quota: bool,
 }
 
 /// The API takes 0 for no limit.
@@ -43,10 +49,15 @@ fn parse_size_or_none(text: &str) -> Result<u64, String> {
 }
 
 pub(crate) async fn run(context: &mut Context, args: UpdateArgs) -> Result<(), Failure> {
-    let UpdateArgs { bucket: name, ttl, max_bytes, evict, no_evict } = args;
+    let UpdateArgs { bucket: name, ttl, max_bytes, evict, no_evict, bind_quota, no_bind_quota } = args;
     let what = format!("cannot change bucket `{name}`");
-    let request =
-        UpdateBucketRequest { name, default_ttl_ms: ttl, max_bytes, evicts: (evict || no_evict).then_some(evict) };
+    let request = UpdateBucketRequest {
+        name,
+        default_ttl_ms: ttl,
+        max_bytes,
+        evicts: (evict || no_evict).then_some(evict),
+        binds_quota: (bind_quota || no_bind_quota).then_some(bind_quota),
+    };
     let bucket = context.client.update_bucket(request).await.map_err(|error| {
         Failure::of_call(what, &error, |code| match code {
             Code::InvalidArgument => "drey update --help".to_owned(),
@@ -57,7 +68,8 @@ pub(crate) async fn run(context: &mut Context, args: UpdateArgs) -> Result<(), F
     if context.output.is_json() {
         return Ok(context.output.json(&BucketLine::from(&bucket))?);
     }
-    let size = bucket.max_bytes.map_or("none".to_owned(), format_bytes);
+    let size =
+        bucket.max_bytes.map_or("none".to_owned(), format_bytes) + if bucket.is_quota_bound { " (bound)" } else { "" };
     let ttl = bucket.default_ttl_ms.map_or("none".to_owned(), duration::format);
     let eviction = if bucket.evicts { "on" } else { "off" };
     Ok(context

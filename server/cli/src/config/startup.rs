@@ -3,6 +3,7 @@
 
 use std::path::Path;
 
+use drey_io::internal::AuthSettings;
 use drey_io::runtime::{RuntimeChoice, RuntimeKind};
 use drey_io::{AnonymousClients, Config, FoundingMember};
 use drey_tls::ClusterSecret;
@@ -33,12 +34,39 @@ impl Startup {
         let admin_token = args.admin_token_file.as_deref().map(read_admin_token).transpose();
         let admin_token =
             admin_token.map_err(|why| refusal(Exit::Usage, &why, "drey secret > FILE, which makes a good token"))?;
-        Ok(Startup { config: node_config(args, common), admin_token })
+        let config = node_config(args, common);
+        check_security(args, &config)?;
+        // The file of the token may be for commands, and not exist before the cluster has its first administrator.
+        let token =
+            if args.join.is_empty() { common.token.token().unwrap_or_default() } else { common.token.token()? };
+        let join_token = token.or_else(|| admin_token.clone());
+        AuthSettings { requires_admission: args.requires_admission, join_token }.install();
+        Ok(Startup { config, admin_token })
     }
 }
 
 fn refusal(exit: Exit, why: &str, next: &str) -> Failure {
     Failure::new(exit, "the node cannot run", why, next)
+}
+
+fn check_security(args: &Settings, config: &Config) -> Result<(), Failure> {
+    let has_member_certificates = config.certificates.ca.is_some() && config.certificates.certificate.is_some();
+    if args.requires_admission && config.cluster_secret.is_none() && !has_member_certificates {
+        let why = "--require-admission admits nodes by their certificates, so it needs --tls-ca and --tls-cert";
+        return Err(refusal(Exit::Usage, why, "drey cert --help"));
+    }
+    if args.requires_admission && args.insecure {
+        let why = "--insecure lets anybody act as a member, which --require-admission is meant to prevent";
+        return Err(refusal(Exit::Usage, why, "drey start, with only one of them"));
+    }
+    if let Some(path) = &args.audit_log {
+        let has_directory = path.parent().is_some_and(|parent| parent.as_os_str().is_empty() || parent.is_dir());
+        if !has_directory || path.is_dir() {
+            let why = format!("--audit-log needs a file in a directory that exists, and {} is none", path.display());
+            return Err(refusal(Exit::Usage, &why, "another --audit-log"));
+        }
+    }
+    Ok(())
 }
 
 /// Fails if two options name the same port. All ports have the host of `--listen`.

@@ -1,4 +1,4 @@
-//! The buckets in which the clients of other stores keep their keys, unless their grants select another.
+//! The buckets in which the clients of other stores keep their keys, unless their identity has another home.
 
 use drey_service::internal::consul;
 use drey_service::keyspace;
@@ -13,7 +13,7 @@ pub(crate) const ETCD: &str = keyspace::DEFAULT_NAME;
 pub(crate) const CONSUL: &str = consul::DEFAULT_BUCKET;
 
 /// Returns all these buckets, except for `default`.
-pub(super) fn all() -> Vec<String> {
+pub(crate) fn all() -> Vec<String> {
     let databases = (1..DATABASES).filter_map(bucket_of_database);
     [ETCD, CONSUL].map(str::to_owned).into_iter().chain(databases).collect()
 }

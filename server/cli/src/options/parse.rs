@@ -54,7 +54,10 @@ pub fn command_groups(drey: &Command) -> Vec<(&'static str, Vec<String>)> {
         ("Keys", [names::<KeyCommand>(), words(&["shell"])].concat()),
         ("Buckets", [names::<BucketCommand>(), words(&["update"]), names::<CompareCommand>()].concat()),
         ("History", names::<HistoryCommand>()),
-        ("Cluster", [names::<ClusterCommand>(), words(&["role", "context", "bench"])].concat()),
+        (
+            "Cluster",
+            [names::<ClusterCommand>(), words(&["role", "issuer", "tenant", "admit", "context", "bench"])].concat(),
+        ),
         ("Live", [names::<LiveCommand>(), names::<LoadCommand>()].concat()),
         ("Backups", words(&["backup", "snapshot"])),
         ("Files of a stopped node", words(&["check", "recover", "log"])),

@@ -1,14 +1,20 @@
-//! The options of a node for logins, its audit log and the version of TLS.
+//! The options of a node for logins, the admission of members, its audit log and the version of TLS.
 
-use clap::Arg;
+use std::path::PathBuf;
+
+use clap::builder::BoolishValueParser;
+use clap::{Arg, ArgAction};
 use drey_core::internal::access::{Buckets, KeyGrant};
 use drey_service::text::duration;
 
 pub(super) const LOGIN_TTL: &str = "login-ttl";
 pub(super) const AUDIT_WRITES: &str = "audit-writes";
+pub(super) const AUDIT_READS: &str = "audit-reads";
+pub(super) const AUDIT_LOG: &str = "audit-log";
+pub(super) const REQUIRE_ADMISSION: &str = "require-admission";
 pub(super) const TLS_MIN_VERSION: &str = "tls-min-version";
 
-pub(super) fn options() -> [Arg; 3] {
+pub(super) fn options() -> [Arg; 6] {
     let option = |name, variable| Arg::new(name).long(name).env(variable).hide_env_values(true);
     [
         option(TLS_MIN_VERSION, "DREY_TLS_MIN_VERSION")
@@ -24,6 +30,18 @@ pub(super) fn options() -> [Arg; 3] {
             .value_name("BUCKETS[,BUCKETS]")
             .value_parser(parse_buckets)
             .help("Log who writes which keys of these buckets, such as config,app-*"),
+        option(AUDIT_READS, "DREY_AUDIT_READS")
+            .value_name("BUCKETS[,BUCKETS]")
+            .value_parser(parse_buckets)
+            .help("Log who reads which keys of these buckets"),
+        option(AUDIT_LOG, "DREY_AUDIT_LOG")
+            .value_name("FILE")
+            .value_parser(clap::value_parser!(PathBuf))
+            .help("Write the audit log to this file as JSON lines, instead of the node's log"),
+        option(REQUIRE_ADMISSION, "DREY_REQUIRE_ADMISSION")
+            .action(ArgAction::SetTrue)
+            .value_parser(BoolishValueParser::new())
+            .help("Without a cluster secret, accept only the certificates of founders and of `drey admit` as members'"),
     ]
 }
 

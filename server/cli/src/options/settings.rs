@@ -4,6 +4,7 @@
 //! in its origins, and are converted here, once.
 
 use std::ops::Deref;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use drey_core::internal::LEADER_PRIORITY_DEFAULT;
@@ -13,7 +14,10 @@ use drey_service::internal::{AccessSettings, EtcdLimits, SCRIPT_TIME_DEFAULT};
 use super::address;
 use super::etcd_limits::{REQUEST_BYTES, TXN_OPS, parse_bytes, parse_ops};
 use super::failover::FailoverArgs;
-use super::security::{AUDIT_WRITES, LOGIN_TTL, TLS_MIN_VERSION, is_tls13, parse_buckets, parse_login_ttl};
+use super::security::{
+    AUDIT_LOG, AUDIT_READS, AUDIT_WRITES, LOGIN_TTL, REQUIRE_ADMISSION, TLS_MIN_VERSION, is_tls13, parse_buckets,
+    parse_login_ttl,
+};
 use super::start::{CONSUL_DATACENTER, LEADER_PRIORITY, MAX_SCRIPT_TIME, METRICS_PORT, StartArgs, parse_script_time};
 use crate::config::Origin;
 
@@ -36,8 +40,12 @@ pub struct Settings {
     pub etcd_limits: EtcdLimits,
     /// `--consul-datacenter`.
     pub consul_datacenter: String,
-    /// `--login-ttl` and `--audit-writes`.
+    /// `--login-ttl`, `--audit-writes` and `--audit-reads`.
     pub access: AccessSettings,
+    /// `--audit-log`.
+    pub audit_log: Option<PathBuf>,
+    /// `--require-admission`.
+    pub requires_admission: bool,
     /// `--tls-min-version`.
     pub requires_tls13: bool,
 }
@@ -68,7 +76,10 @@ impl From<StartArgs> for Settings {
             access: AccessSettings {
                 login_ttl_ms: args.value(LOGIN_TTL, parse_login_ttl),
                 audited: args.value(AUDIT_WRITES, parse_buckets).unwrap_or_default(),
+                audited_reads: args.value(AUDIT_READS, parse_buckets).unwrap_or_default(),
             },
+            audit_log: args.value(AUDIT_LOG, str::parse),
+            requires_admission: args.value(REQUIRE_ADMISSION, str::parse).unwrap_or(false),
             requires_tls13: args.value(TLS_MIN_VERSION, is_tls13).unwrap_or(false),
             args,
         }

@@ -955,6 +955,12 @@ pub struct Bucket {
     /// Consul's API can serve it, so its keys can have flags.
     #[prost(bool, tag = "16")]
     pub has_flags: bool,
+    /// Only an administrator of the cluster can change its maximum size, or drop or replace it.
+    #[prost(bool, tag = "17")]
+    pub is_quota_bound: bool,
+    /// The caller may not read all keys, so the numbers of keys and bytes are not filled in.
+    #[prost(bool, tag = "18")]
+    pub is_size_hidden: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FlaggedEntry {
@@ -1137,6 +1143,9 @@ pub struct UpdateBucketRequest {
     /// Only keys whose time to live a client has set are evicted.
     #[prost(bool, optional, tag = "4")]
     pub evicts: ::core::option::Option<bool>,
+    /// Sets `is_quota_bound` of the bucket. It needs an administrator of the cluster.
+    #[prost(bool, optional, tag = "5")]
+    pub binds_quota: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProtectRequest {
@@ -2011,12 +2020,22 @@ pub struct CreateTokenRequest {
     pub password: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "7")]
     pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The bucket of its clients of etcd and Consul. Without it, its first grants that name a bucket decide.
+    #[prost(string, optional, tag = "8")]
+    pub home: ::core::option::Option<::prost::alloc::string::String>,
+    /// The bucket that is its database 0 in Redis. The empty name stands for its home.
+    #[prost(string, optional, tag = "9")]
+    pub redis_home: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CreateTokenResponse {
     /// The token. The cluster stores only its hash, so nobody can read it later.
     #[prost(string, optional, tag = "1")]
     pub token: ::core::option::Option<::prost::alloc::string::String>,
+    /// If this is the first identity, the members that have not confirmed it. Until they catch up, they may serve callers
+    /// without credentials.
+    #[prost(string, repeated, tag = "2")]
+    pub unconfirmed_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListTokensRequest {}
@@ -2030,6 +2049,9 @@ pub struct ListTokensResponse {
     /// The identities were added through the APIs of etcd or Redis, and callers need no credentials yet.
     #[prost(bool, tag = "3")]
     pub is_pending: bool,
+    /// The names of the certificates that are admitted as those of members.
+    #[prost(string, repeated, tag = "4")]
+    pub admitted_nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -2061,6 +2083,20 @@ pub struct Token {
     /// Rules of a Redis ACL, such as `+@read`. With any, it can use only the Redis protocol.
     #[prost(string, repeated, tag = "11")]
     pub commands: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// It has none while it can use no bucket through the APIs of etcd and Consul.
+    #[prost(message, optional, tag = "12")]
+    pub home: ::core::option::Option<Home>,
+}
+/// The buckets of the clients that name none. No change of a grant or a role changes them.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Home {
+    #[prost(string, tag = "1")]
+    pub etcd: ::prost::alloc::string::String,
+    #[prost(string, tag = "2")]
+    pub consul: ::prost::alloc::string::String,
+    /// Its database 0 in Redis, if that is not the bucket `default`.
+    #[prost(string, optional, tag = "3")]
+    pub redis: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TokenSecret {
@@ -2092,6 +2128,12 @@ pub struct UpdateTokenRequest {
     /// It expires this long from now, or never with 0.
     #[prost(uint64, optional, tag = "8")]
     pub ttl_ms: ::core::option::Option<u64>,
+    /// Moves its clients to this bucket. Its keys stay where they are.
+    #[prost(string, optional, tag = "9")]
+    pub home: ::core::option::Option<::prost::alloc::string::String>,
+    /// As in CreateTokenRequest. With `default`, it has the shared databases again.
+    #[prost(string, optional, tag = "10")]
+    pub redis_home: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RotateTokenRequest {
@@ -2138,6 +2180,9 @@ pub struct ImportUserRequest {
     pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     #[prost(string, repeated, tag = "5")]
     pub grants: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The bucket that becomes its home, and for a user of Redis also its database 0.
+    #[prost(string, optional, tag = "6")]
+    pub home: ::core::option::Option<::prost::alloc::string::String>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ImportUserResponse {
@@ -2182,6 +2227,119 @@ pub struct DeleteRoleRequest {
 pub struct DeleteRoleResponse {
     #[prost(bool, tag = "1")]
     pub existed: bool,
+}
+/// An identity provider, for one audience.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Issuer {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The claim `iss` of its tokens.
+    #[prost(string, tag = "2")]
+    pub url: ::prost::alloc::string::String,
+    #[prost(string, tag = "3")]
+    pub audience: ::prost::alloc::string::String,
+    /// The claim that names the holder of a token.
+    #[prost(string, tag = "4")]
+    pub name_claim: ::prost::alloc::string::String,
+    /// The address or the file from which the nodes load its keys.
+    #[prost(string, tag = "5")]
+    pub key_source: ::prost::alloc::string::String,
+    /// The ids of the keys that the cluster accepts now. That of a key without one is empty.
+    #[prost(string, repeated, tag = "6")]
+    pub key_ids: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(message, repeated, tag = "7")]
+    pub rules: ::prost::alloc::vec::Vec<ClaimRule>,
+    /// Why the answering node has failed to load the keys the last time.
+    #[prost(string, optional, tag = "8")]
+    pub failure: ::core::option::Option<::prost::alloc::string::String>,
+}
+/// The rights of the tokens that have certain claims.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimRule {
+    /// Each is `CLAIM=VALUE`, and all must hold. A value can end with `*`. A claim that begins with `/` is a JSON pointer.
+    #[prost(string, repeated, tag = "1")]
+    pub claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub admin: bool,
+    #[prost(message, optional, tag = "4")]
+    pub home: ::core::option::Option<Home>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetIssuerRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The issuer must be new, and needs `url` and `audience`. Otherwise, it must exist.
+    #[prost(bool, tag = "2")]
+    pub create: bool,
+    #[prost(string, optional, tag = "3")]
+    pub url: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "4")]
+    pub audience: ::core::option::Option<::prost::alloc::string::String>,
+    /// The default is `sub`.
+    #[prost(string, optional, tag = "5")]
+    pub name_claim: ::core::option::Option<::prost::alloc::string::String>,
+    /// The address of a discovery document or of a key set, if the discovery document is not below `url`.
+    #[prost(string, optional, tag = "6")]
+    pub keys_url: ::core::option::Option<::prost::alloc::string::String>,
+    /// The absolute path of a key set on the nodes, instead of an address.
+    #[prost(string, optional, tag = "7")]
+    pub keys_file: ::core::option::Option<::prost::alloc::string::String>,
+    /// The certificate authorities of the issuer's server, in PEM.
+    #[prost(string, optional, tag = "8")]
+    pub authorities: ::core::option::Option<::prost::alloc::string::String>,
+    /// Adds a rule, or replaces the rule with the same claims.
+    #[prost(message, optional, tag = "9")]
+    pub allow: ::core::option::Option<NewClaimRule>,
+    /// Removes the rule with exactly these claims.
+    #[prost(string, repeated, tag = "10")]
+    pub disallow: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NewClaimRule {
+    #[prost(string, repeated, tag = "1")]
+    pub claims: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "2")]
+    pub roles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub admin: bool,
+    /// As in CreateTokenRequest. Without it, the present grants of the roles decide.
+    #[prost(string, optional, tag = "4")]
+    pub home: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "5")]
+    pub redis_home: ::core::option::Option<::prost::alloc::string::String>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListIssuersRequest {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListIssuersResponse {
+    #[prost(message, repeated, tag = "1")]
+    pub issuers: ::prost::alloc::vec::Vec<Issuer>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteIssuerRequest {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeleteIssuerResponse {
+    #[prost(bool, tag = "1")]
+    pub existed: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmitRequest {
+    /// The SPIFFE ID of the certificate, or else its common name.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// Ends the admission.
+    #[prost(bool, tag = "2")]
+    pub undo: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AdmitResponse {
+    #[prost(bool, tag = "1")]
+    pub changed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RevokeTokenRequest {
@@ -3616,6 +3774,95 @@ pub mod cluster_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("drey.v1.Cluster", "DeleteRole"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Creates or changes an identity provider, whose JSON Web Tokens then serve as tokens and passwords.
+        pub async fn set_issuer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::SetIssuerRequest>,
+        ) -> std::result::Result<tonic::Response<super::Issuer>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/drey.v1.Cluster/SetIssuer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("drey.v1.Cluster", "SetIssuer"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn list_issuers(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListIssuersRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListIssuersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/drey.v1.Cluster/ListIssuers",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("drey.v1.Cluster", "ListIssuers"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Refuses the tokens of an identity provider from now on, on open connections, too.
+        pub async fn delete_issuer(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeleteIssuerRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeleteIssuerResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/drey.v1.Cluster/DeleteIssuer",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("drey.v1.Cluster", "DeleteIssuer"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Gives a certificate the rights of a member on the nodes that require an admission, or takes them away.
+        pub async fn admit(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AdmitRequest>,
+        ) -> std::result::Result<tonic::Response<super::AdmitResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static("/drey.v1.Cluster/Admit");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("drey.v1.Cluster", "Admit"));
             self.inner.unary(req, path, codec).await
         }
         /// Has this node read its configuration file again, as SIGHUP does. If the file is wrong, nothing

@@ -26,6 +26,12 @@ pub(super) fn denied<'a>(rights: &BucketRights, invocation: Invocation<'a>) -> O
     keys.find(|(place, key)| !is_allowed(*place, key)).map(|(_, key)| key).or_else(|| denied_lookup(rights, invocation))
 }
 
+/// Returns the declared keys of a command that it does not only write.
+pub(crate) fn read_keys<'a>(invocation: Invocation<'a>) -> impl Iterator<Item = &'a Bytes> {
+    let keys = invocation.command.keys(invocation.arguments).enumerate();
+    keys.filter(move |(place, _)| !matches!(need(invocation, *place), Need::Write)).map(|(_, key)| key)
+}
+
 /// `SORT` can look up any key that begins like one of its patterns.
 fn denied_lookup<'a>(rights: &BucketRights, Invocation { command, arguments }: Invocation<'a>) -> Option<&'a Bytes> {
     let options = if matches!(command.name, "SORT" | "SORT_RO") { &arguments[1..] } else { &[] };

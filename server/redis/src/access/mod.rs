@@ -12,6 +12,7 @@ use drey_service::internal::programs::Denial;
 use crate::commands::categories::CATEGORIES;
 use crate::commands::{Command, Invocation, is, is_unsupported};
 use crate::refusal::{Refusal, repeat};
+pub(crate) use keys::read_keys;
 
 /// Returns whether a rule may name this command, subcommand or category.
 pub(crate) fn is_known(name: &str) -> bool {

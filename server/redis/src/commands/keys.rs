@@ -122,12 +122,15 @@ pub(crate) struct CopyOptions {
 }
 
 impl CopyOptions {
-    pub(crate) fn parse(arguments: &[Bytes]) -> Result<CopyOptions, Refusal> {
+    /// `first` is the client's database 0.
+    pub(crate) fn parse(arguments: &[Bytes], first: &BucketName) -> Result<CopyOptions, Refusal> {
         let (mut options, mut words) = (CopyOptions::default(), arguments[2..].iter());
         while let Some(word) = words.next() {
             match word {
                 _ if is(word, "REPLACE") => options.replaces = true,
-                _ if is(word, "DB") => options.bucket = Some(bucket_named(words.next().ok_or(Refusal::SYNTAX)?)?),
+                _ if is(word, "DB") => {
+                    options.bucket = Some(bucket_named(words.next().ok_or(Refusal::SYNTAX)?, first)?)
+                }
                 _ => return Err(Refusal::SYNTAX),
             }
         }
@@ -137,7 +140,7 @@ impl CopyOptions {
 
 fn copy(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     let (from, to) = (key(&arguments[0])?, key(&arguments[1])?);
-    let CopyOptions { bucket, replaces } = CopyOptions::parse(arguments)?;
+    let CopyOptions { bucket, replaces } = CopyOptions::parse(arguments, &BucketName::DEFAULT)?;
     if bucket.is_some_and(|bucket| view.caller().is_none_or(|(_, own)| *own != bucket)) {
         return Err(Refusal::limit("a transaction or a script is about one bucket: send COPY with DB alone").into());
     }

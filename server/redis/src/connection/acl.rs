@@ -7,16 +7,18 @@ use drey_core::Error;
 use drey_core::internal::access::{BucketRights, Privileges, RecordName, User};
 use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
-use drey_core::system::Identities;
+use drey_core::system::{Identities, Permission};
 use drey_io::runtime;
 use drey_service::internal::acl::{self, Description};
 use drey_service::internal::programs::Denial;
 use drey_service::{Call, TimeSlice};
 
+use super::info::names_keyspace;
 use super::session::authenticate;
 use crate::access;
 use crate::commands::scan::{Filter, parse_step};
 use crate::commands::{Command, Invocation, describe, integer, invocation, is};
+use crate::databases::{all_after, bucket_named, first_of_user};
 use crate::node_state::NodeState;
 use crate::refusal::{Refusal, repeat};
 use crate::value::Value;
@@ -48,7 +50,10 @@ pub(super) async fn run(
         (b"USERS", []) => list(call, |_, user| Value::text(user.name.clone())).await,
         (b"DRYRUN", [name, request @ ..]) if !request.is_empty() => dry_run(call, bucket, name, request).await,
         (b"LOG", [] | [_]) => log(call, arguments.first()),
-        (b"SETUSER" | b"DELUSER" | b"GETUSER" | b"LIST" | b"USERS" | b"DRYRUN" | b"LOG", _) => {
+        // Each change is durable before its reply.
+        (b"SAVE", []) => Ok(Value::OK),
+        (b"LOAD", []) => Err(Refusal::error("the nodes have no ACL file: `drey import --users FILE` reads one")),
+        (b"SAVE" | b"LOAD" | b"SETUSER" | b"DELUSER" | b"GETUSER" | b"LIST" | b"USERS" | b"DRYRUN" | b"LOG", _) => {
             Err(Refusal::arity(&format!("acl|{}", repeat(subcommand))))
         }
         _ => describe::acl(subcommand, arguments, call.permissions()?.name),
@@ -135,8 +140,13 @@ async fn list(call: &Call, show: impl Fn(&Identities, &Arc<User>) -> Value) -> R
     Ok(Value::Array(lines))
 }
 
+/// An administrator in database 0 asks about the user's own database 0.
+fn as_seen_by(user: &User, selected: &BucketName) -> BucketName {
+    if *selected == BucketName::DEFAULT { first_of_user(user) } else { selected.clone() }
+}
+
 fn description(identities: &Identities, user: &Arc<User>, bucket: &BucketName) -> Description {
-    let mut description = acl::describe(&Privileges::of(user, identities), bucket);
+    let mut description = acl::describe(&Privileges::of(user, identities), &as_seen_by(user, bucket));
     if identities.user(&user.name).is_none() {
         description.flags.insert(1, "nopass");
     }
@@ -169,9 +179,13 @@ async fn dry_run(call: &Call, bucket: &BucketName, name: &[u8], request: &[Bytes
     let missing = |what, name| Refusal::error(format_args!("{what} '{}' not found", repeat(name)));
     let user = find(administration.users(), name).ok_or_else(|| missing("User", name))?;
     Command::find(&request[0]).ok_or_else(|| missing("Command", &request[0]))?;
-    let rights = Privileges::of(&user, administration.users()).in_bucket(bucket.as_str());
+    let privileges = Privileges::of(&user, administration.users());
+    let rights = privileges.in_bucket(as_seen_by(&user, bucket).as_str());
     let invocation = invocation(request)?;
-    if !user.is_admin && access::check(&rights, invocation).is_ok() && !covers_undeclared(&rights, invocation)? {
+    if !user.is_admin
+        && access::check(&rights, invocation).is_ok()
+        && !covers_undeclared(&privileges, &rights, invocation)?
+    {
         return Ok(Value::text(format!("User {} has no permissions for all that this command uses", user.name)));
     }
     let checked = access::check(&rights, invocation);
@@ -180,16 +194,27 @@ async fn dry_run(call: &Call, bucket: &BucketName, name: &[u8], request: &[Bytes
 
 /// Predicts the checks that the service makes for commands without declared keys.
 fn covers_undeclared(
+    privileges: &Privileges,
     rights: &BucketRights,
     Invocation { command, arguments }: Invocation<'_>,
 ) -> Result<bool, Refusal> {
     let is_in = |category| command.categories(arguments.first().map_or(&[], |first| first)).any(|own| own == category);
+    let first = first_of_user(&privileges.user);
+    let may_in_all = |permission| all_after(&first).iter().all(|bucket| privileges.may(permission, bucket.as_str()));
+    let may_move_to = |name: &Bytes| {
+        bucket_named(name, &first).is_ok_and(|it| privileges.in_bucket(it.as_str()).write.contains(&arguments[0]))
+    };
     Ok(match command.name {
+        "SYNC" => may_in_all(Permission::Read),
+        "FLUSHALL" => may_in_all(Permission::Write) && rights.write.is_everything(),
+        "MOVE" => may_move_to(&arguments[1]),
+        "INFO" if names_keyspace(arguments) => rights.read.is_everything(),
+        "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" | "FCALL" | "FCALL_RO" => rights.has_keys(),
         "KEYS" => rights.read.covers(&Filter::new(arguments.first(), None)?.range(None)?),
         "SCAN" => rights.read.covers(&parse_step(arguments)?.filter.range(None)?),
-        "FLUSHDB" | "FLUSHALL" | "FUNCTION" if is_in("write") => rights.write.is_everything(),
-        "DBSIZE" | "RANDOMKEY" | "FUNCTION" | "MONITOR" | "SLOWLOG" | "SYNC" => rights.read.is_everything(),
-        "ACL" => !is_in("admin"),
+        "FLUSHDB" | "FUNCTION" if is_in("write") => rights.write.is_everything(),
+        "DBSIZE" | "RANDOMKEY" | "FUNCTION" | "MONITOR" | "SLOWLOG" => rights.read.is_everything(),
+        "ACL" => !is_in("admin") || is(&arguments[0], "SAVE"),
         _ => true,
     })
 }

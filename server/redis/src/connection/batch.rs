@@ -148,6 +148,7 @@ pub(crate) async fn create(call: &Call, bucket: &BucketName) -> Result<(), Error
         .privileges()
         .is_some_and(|it| it.grants_in(bucket.as_str()).any(|grant| grant.buckets == Buckets::Databases))
     {
+        call.may_create(bucket)?;
         return buckets::create(call.backend().node()?, bucket.as_bytes().clone(), None, options).await.map(drop);
     }
     buckets::create(call, bucket.as_bytes().clone(), None, options).await.map(drop)

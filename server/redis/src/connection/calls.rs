@@ -20,7 +20,7 @@ use super::output::Connection;
 use crate::access;
 use crate::commands::integer;
 use crate::commands::{Command, Invocation};
-use crate::databases::database_of;
+use crate::databases::{database_of, first_of};
 use crate::extension::{ask, question};
 use crate::node_state::NodeState;
 use crate::questions::{Answer, Position, Question, Topic};
@@ -158,7 +158,11 @@ impl Monitor {
             runtime::sleep(POLL_INTERVAL).await;
             connection.wait_for_room().await;
             match self.poll(call).await {
-                Ok(calls) => connection.push(call, protocol, &calls.iter().filter_map(line).collect::<Vec<_>>()),
+                Ok(calls) => connection.push(
+                    call,
+                    protocol,
+                    &calls.iter().filter_map(|served| line(served, &first_of(call))).collect::<Vec<_>>(),
+                ),
                 Err(Error::Overloaded(_)) => {}
                 Err(error) => return connection.push(call, protocol, [&Value::Error(error.into())]),
             }
@@ -176,9 +180,9 @@ impl Drop for Monitor {
 }
 
 /// Returns a line such as `1339518083.107000 [0 127.0.0.1:60866] "GET" "a"`.
-fn line(SlowCall { at_ms, call, .. }: &SlowCall) -> Option<Value> {
+fn line(SlowCall { at_ms, call, .. }: &SlowCall, first: &BucketName) -> Option<Value> {
     let call = call.as_ref()?;
-    let database = BucketName::new(call.bucket.clone()).map(|bucket| database_of(&bucket)).ok()?;
+    let database = BucketName::new(call.bucket.clone()).map(|bucket| database_of(&bucket, first)).ok()?;
     let quoted: String = words(call).map(|word| format!(" \"{}\"", escaped(word))).collect();
     Some(Value::Status(format!("{}.{:03}000 [{database} {}]{quoted}", at_ms / 1_000, at_ms % 1_000, call.client)))
 }

@@ -15,7 +15,6 @@ use drey_io::runtime;
 use drey_service::{Backend, Call};
 
 use crate::commands::{integer, is};
-use crate::databases::database_of;
 use crate::extension::{ask, question};
 use crate::lookups;
 use crate::node_state::NodeState;
@@ -47,6 +46,8 @@ pub(crate) struct Client {
     pub library: String,
     pub library_version: String,
     pub bucket: BucketName,
+    /// The number that selects `bucket`, or -1.
+    pub database: i8,
     pub protocol: u8,
     /// The number of subscribed channels, patterns and sharded channels.
     pub subscriptions: [usize; 3],
@@ -204,6 +205,7 @@ impl Registration {
             library: String::new(),
             library_version: String::new(),
             bucket: BucketName::DEFAULT,
+            database: 0,
             protocol: 2,
             subscriptions: [0; 3],
             is_blocked: false,
@@ -322,7 +324,7 @@ impl Client {
     }
 
     fn describe(&self, id: u64) -> String {
-        let Client { name, library, library_version, bucket, protocol, user, .. } = self;
+        let Client { name, library, library_version, bucket, database, protocol, user, address, .. } = self;
         let [channels, patterns, shards] = self.subscriptions;
         let flags = if self.is_blocked {
             "b"
@@ -332,7 +334,6 @@ impl Client {
             "N"
         };
         let age_s = self.age_s();
-        let (database, address) = (database_of(bucket), self.address);
         let mut line =
             format!("id={id} addr={address} name={name} age={age_s} db={database} bucket={bucket} resp={protocol}");
         // Writing to a string does not fail.

@@ -26,7 +26,7 @@ use tempfile::SpooledTempFile;
 
 use super::output::Connection;
 use crate::commands::is;
-use crate::databases::{DATABASES, bucket_of_number, is_unwritten};
+use crate::databases::{all_after, first_of, is_unwritten};
 use crate::node_state::NodeState;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Value};
@@ -70,7 +70,10 @@ pub(super) fn no_replicas() -> Refusal {
 
 /// An error comes before the file's first byte. After a later one, the client gets fewer bytes than were announced.
 pub(super) async fn send(call: &Call, connection: &Connection) -> Result<(), Refusal> {
-    (0..DATABASES).try_for_each(|number| call.require(Permission::Admin, &bucket_of_number(number), "sync"))?;
+    for bucket in all_after(&first_of(call)) {
+        call.require(Permission::Read, &bucket, "sync")?;
+    }
+    call.audit_export("sync", &first_of(call));
     if connection.shared.is_dumping.swap(true, Relaxed) {
         return Err(Error::Overloaded("this node is already making a dump: try again later".to_owned()).into());
     }
@@ -120,8 +123,8 @@ async fn write(
     let libraries = Vec::new();
     let mut dump = off_executor(call, move || Dump::begin(directory, dialect, &libraries)).await?;
     let mut checked_at = Instant::now();
-    for number in 0..DATABASES {
-        let bucket = bucket_of_number(number);
+    let databases = all_after(&first_of(call));
+    for (number, bucket) in (0..).zip(databases.clone()) {
         let mut pages = scan_elements(call, bucket.clone(), ReadMode::Linearizable, KeyRange::default(), 0).await?;
         while dump.is_ok()
             && let Some(page) = pages.next().await
@@ -131,7 +134,7 @@ async fn write(
                 page => page?,
             };
             let now_ms = runtime::now().wall_ms;
-            dump = off_executor(call, move || dump?.add(number.into(), page.entries, now_ms)).await?;
+            dump = off_executor(call, move || dump?.add(number, page.entries, now_ms)).await?;
             if checked_at.elapsed() > CHECK_EVERY {
                 checked_at = Instant::now();
                 push(call, connection, Bytes::from_static(b"\n"));
@@ -144,7 +147,6 @@ async fn write(
     }
     let is_empty = dump.as_ref().is_ok_and(|dump| dump.database.is_none());
     if is_empty {
-        let databases: Vec<_> = (0..DATABASES).map(bucket_of_number).collect();
         let states = drey_io::calls::states::among(node, &databases).await?;
         if let Some(state) = states.values().find(|state| state.import.is_some()) {
             let bucket = &state.info.name;
@@ -155,7 +157,7 @@ async fn write(
     }
     if is_empty && let Some(others) = name_filled_buckets(call).await? {
         return Err(Refusal::error(format_args!(
-            "the dump would be empty: the databases 0 to 15 have no keys, but other buckets have ({others}). `drey \
+            "the dump would be empty: the numbered databases have no keys, but other buckets have ({others}). `drey \
              backup save` saves all of them, and `drey export BUCKET dump.rdb` writes one as an RDB file"
         )));
     }

@@ -20,7 +20,7 @@ use prost::Message;
 use super::batch;
 use crate::commands::is;
 use crate::commands::scan::checked_pattern;
-use crate::databases::{DATABASES, bucket_of_number, is_unwritten};
+use crate::databases::{all_after, first_of, is_unwritten};
 use crate::interpreter::Context;
 use crate::interpreter::script::libraries::{Function, Libraries, Library};
 use crate::refusal::{Refusal, repeat};
@@ -106,7 +106,7 @@ async fn read(call: &Call, bucket: &BucketName) -> Result<Libraries, Refusal> {
 /// Returns the code of the libraries of all numbered buckets. Redis has only one library of each name.
 pub(super) async fn of_all_databases(call: &Call) -> Result<Vec<Bytes>, Refusal> {
     let mut codes = SortedMap::new();
-    for bucket in (0..DATABASES).map(bucket_of_number) {
+    for bucket in all_after(&first_of(call)) {
         for Library { name, code, .. } in read(call, &bucket).await?.all {
             if *codes.entry(name).or_insert_with(|| code.clone()) != code {
                 return Err(Refusal::limit("two buckets have different libraries of the same name: use `drey export`"));

@@ -4,6 +4,7 @@ use std::fmt::Write;
 
 use drey_core::name::BucketName;
 use drey_core::operation::ReadMode;
+use drey_core::system::Permission;
 use drey_io::NodeStatus;
 use drey_io::calls::states;
 use drey_service::Backend;
@@ -13,7 +14,7 @@ use drey_service::{Call, TimeSlice, buckets, status};
 
 use super::clients::Counts;
 use crate::commands::{REDIS_VERSION, is};
-use crate::databases::database_of;
+use crate::databases::{all_after, database_of, first_of};
 use crate::failover::Mode;
 use crate::node_state::NodeState;
 use crate::refusal::Refusal;
@@ -31,9 +32,13 @@ pub(crate) async fn info(
         sections.is_empty()
             || sections.iter().any(|section| is(section, name) || all.iter().any(|all| is(section, all)))
     };
+    // Libraries ask for all sections when they connect, so only a request that names this one can be refused.
+    if names_keyspace(sections) {
+        call.require(Permission::Read, bucket, "info keyspace")?;
+    }
     let node = status::status(call).await?;
     // Only the numbers of keys need a quorum.
-    let keyspace = if wants("keyspace") { keyspace(call).await } else { Vec::new() };
+    let keyspace = if wants("keyspace") { keyspace(call, bucket).await } else { Vec::new() };
     let policy = if wants("memory") { eviction_policy(call, bucket).await } else { "" };
     let mut text = String::new();
     for (name, fields) in describe(&node, mode, policy, NodeState::of(call.backend()).clients.counts(), keyspace) {
@@ -48,9 +53,24 @@ pub(crate) async fn info(
     Ok(Value::Text(text))
 }
 
-/// Returns the fields of the section `Keyspace`. A further one names the databases whose numbers are too low.
-async fn keyspace(call: &Call) -> Vec<(String, String)> {
-    let mut databases = buckets::list(call, "d").await.unwrap_or_default();
+/// Returns whether the arguments of `INFO` ask for the numbers of keys by name.
+pub(super) fn names_keyspace(sections: &[bytes::Bytes]) -> bool {
+    sections.iter().any(|section| is(section, "keyspace"))
+}
+
+/// Returns the fields of the section `Keyspace`. Further ones name the databases whose numbers are too low, and those
+/// whose numbers the client does not get, so that these do not pass for empty.
+async fn keyspace(call: &Call, selected: &BucketName) -> Vec<(String, String)> {
+    let first = first_of(call);
+    let database_of = |bucket: &BucketName| database_of(bucket, &first);
+    let listed = buckets::list(call, if first == BucketName::DEFAULT { "d" } else { first.as_str() }).await;
+    let is_unknown = |bucket: &BucketName| {
+        let is_of_interest = bucket == selected || listed.iter().flatten().any(|it| it.name == *bucket);
+        is_of_interest && (listed.is_err() || call.may(Permission::Read, bucket).is_err())
+    };
+    let unknown = all_after(&first).into_iter().filter(is_unknown);
+    let unknown: Vec<String> = unknown.map(|bucket| format!("db{}", database_of(&bucket))).collect();
+    let mut databases = listed.unwrap_or_default();
     // The other buckets of the list only matter for how far it has counted.
     for other in databases.iter_mut().filter(|bucket| database_of(&bucket.name) < 0) {
         other.keys_estimate = 0;
@@ -63,6 +83,7 @@ async fn keyspace(call: &Call) -> Vec<(String, String)> {
         fields.push((name, format!("keys={keys},expires={expiring},avg_ttl={average_ms}")));
     }
     fields.extend((!estimated.is_empty()).then(|| ("lower_bounds".to_owned(), estimated.join(" "))));
+    fields.extend((!unknown.is_empty()).then(|| ("not_shown".to_owned(), unknown.join(" "))));
     fields
 }
 

@@ -15,7 +15,7 @@ use drey_service::{Call, buckets};
 
 use super::batch;
 use crate::commands::{CopyOptions, Invocation, key};
-use crate::databases::{bucket_named, is_unwritten};
+use crate::databases::{bucket_named, first_of, is_unwritten};
 use crate::refusal::Refusal;
 use crate::value::Value;
 
@@ -25,12 +25,13 @@ const ATTEMPTS_MAX: usize = 8;
 /// Returns whether a command writes to another bucket than the selected one.
 pub(super) fn is_between_buckets(Invocation { command, arguments }: Invocation, bucket: &BucketName) -> bool {
     command.name == "COPY"
-        && CopyOptions::parse(arguments).is_ok_and(|options| options.bucket.is_some_and(|other| other != *bucket))
+        && CopyOptions::parse(arguments, &BucketName::DEFAULT)
+            .is_ok_and(|options| options.bucket.is_some_and(|other| other != *bucket))
 }
 
 /// `COPY` to another database.
 pub(super) async fn copy(call: &Call, bucket: &BucketName, arguments: &[Bytes]) -> Result<Value, Refusal> {
-    let CopyOptions { bucket: target, replaces } = CopyOptions::parse(arguments)?;
+    let CopyOptions { bucket: target, replaces } = CopyOptions::parse(arguments, &first_of(call))?;
     let (from, to) = (key(&arguments[0])?, key(&arguments[1])?);
     let Some(entry) = read(call, bucket, &from).await? else { return Ok(Value::Integer(0)) };
     let written = put(call, bucket, target.as_ref().unwrap_or(bucket), &to, entry, replaces).await?;
@@ -39,7 +40,7 @@ pub(super) async fn copy(call: &Call, bucket: &BucketName, arguments: &[Bytes]) 
 
 /// `MOVE`.
 pub(super) async fn move_key(call: &Call, bucket: &BucketName, arguments: &[Bytes]) -> Result<Value, Refusal> {
-    let (key, target) = (key(&arguments[0])?, bucket_named(&arguments[1])?);
+    let (key, target) = (key(&arguments[0])?, bucket_named(&arguments[1], &first_of(call))?);
     if target == *bucket {
         return Err(Refusal::new("ERR source and destination objects are the same"));
     }

@@ -37,6 +37,7 @@ pub(super) fn program_of(call: &Call, batch: Batch<'_>) -> Option<Bytes> {
     let is_allowed = limits.call_request_bytes.max() >= WRITTEN_BYTES_MAX
         && limits.call_reply_bytes.max() >= POPPED_BYTES_MAX as u64
         && !AuditedWrite::is_wanted(call, batch.bucket)
+        && !call.audits_reads(batch.bucket)
         && [Permission::Read, Permission::Write].into_iter().all(|needed| call.may(needed, batch.bucket).is_ok());
     is_allowed.then(|| program.finish())
 }

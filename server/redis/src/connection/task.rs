@@ -9,7 +9,7 @@ use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::internal::Cost;
 use drey_core::internal::small_limits;
 use drey_core::limits::BATCH_BYTES_MAX;
-use drey_core::name::{BucketName, Key};
+use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::system::Permission;
 use drey_io::Extension;
 use drey_service::internal::AuditedWrite;
@@ -20,6 +20,7 @@ use prost::Message;
 
 use super::batch::Batch;
 use super::pops::{self, Popped, UnsentPops};
+use crate::access;
 use crate::commands::{Action, Invocation, Wait, key};
 use crate::interpreter::{extra_time, script};
 use crate::node_state::NodeState;
@@ -93,6 +94,9 @@ pub(crate) async fn attempt(
 
 /// Returns the program of a batch, and the sources of its scripts.
 async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>), Error> {
+    if call.audits_reads(batch.bucket) {
+        batch.invocations.iter().for_each(|invocation| audit_reads(call, batch.bucket, *invocation));
+    }
     let rights = call.restrictions(batch.bucket);
     let denial = |permission| match &rights {
         // The interpreter checks each key.
@@ -119,6 +123,17 @@ async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>),
         ..Program::default()
     };
     Ok((program, sources))
+}
+
+/// Logs the keys whose values a command can show. A script and `SORT` can also read keys that they do not declare, so
+/// they are logged with all keys.
+fn audit_reads(call: &Call, bucket: &BucketName, invocation: Invocation<'_>) {
+    let name = invocation.command.name;
+    let mut keys: Vec<KeyRange> = access::read_keys(invocation).cloned().map(KeyRange::of_key).collect();
+    if ["EVAL", "FCALL", "SORT"].iter().any(|beginning| name.starts_with(beginning)) {
+        keys.push(KeyRange::default());
+    }
+    call.audit_reads(bucket, name, &keys);
 }
 
 /// Returns the size that the reply to a very large batch probably has. Each attempt in vain sends all of it again.

@@ -11,7 +11,7 @@ use drey_core::{Error, Version};
 use drey_service::Call;
 use drey_service::buckets::{self, BucketOptions};
 use drey_service::internal::described::{self, Described};
-use drey_service::internal::{protection, quotas};
+use drey_service::internal::{bound_quotas, protection};
 use drey_service::json::history::History;
 use drey_service::json::values::TtlMs;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
@@ -100,6 +100,12 @@ pub(crate) struct Bucket {
     /// The node has not counted all keys, so there may be more keys and bytes.
     #[serde(skip_serializing_if = "Option::is_none")]
     is_lower_bound: Option<bool>,
+    /// The caller may not read all keys, so the numbers of keys and bytes are not filled in.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_size_hidden: Option<bool>,
+    /// Only an administrator of the cluster can change its maximum size, or drop or replace it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    is_quota_bound: Option<bool>,
     /// The time to live of keys that are written without one.
     #[serde(skip_serializing_if = "Option::is_none")]
     default_ttl_ms: Option<u64>,
@@ -141,7 +147,7 @@ struct Importing {
 }
 
 impl From<Described> for Bucket {
-    fn from(Described { count, state, had_default_ttl }: Described) -> Bucket {
+    fn from(Described { count, state, had_default_ttl, is_quota_bound, is_size_hidden }: Described) -> Bucket {
         let BucketState { info, history, is_protected, policy, import, lacks_keys, .. } = state;
         let evicting = policy.filter(|policy| policy.evicts);
         let importing = |it: ImportInfo| Importing {
@@ -156,6 +162,8 @@ impl From<Described> for Bucket {
             keys_estimate: count.keys,
             bytes_estimate: count.bytes,
             is_lower_bound: count.is_lower_bound.then_some(true),
+            is_size_hidden: is_size_hidden.then_some(true),
+            is_quota_bound: is_quota_bound.then_some(true),
             default_ttl_ms: info.default_ttl_ms,
             max_bytes: info.max_bytes,
             created_ms: info.created_ms,
@@ -257,6 +265,8 @@ pub(crate) struct BucketChange {
     max_bytes: Option<u64>,
     /// Evicts keys whose time to live a client has set, if the bucket is full.
     evicts: Option<bool>,
+    /// Sets `is_quota_bound` of the bucket. It needs an administrator of the cluster.
+    binds_quota: Option<bool>,
 }
 
 fn null_as_zero<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
@@ -267,8 +277,9 @@ pub(crate) async fn update(
     call: &Call,
     input: Input<BucketPath, (), (), JsonBody<BucketChange>>,
 ) -> Result<Json<Bucket>, Refusal> {
-    let JsonBody(BucketChange { default_ttl_ms, max_bytes, evicts }) = input.body;
-    quotas::set(call, input.path.bucket.0.clone(), LimitsChange::new(default_ttl_ms, max_bytes, evicts)).await?;
+    let JsonBody(BucketChange { default_ttl_ms, max_bytes, evicts, binds_quota }) = input.body;
+    let change = LimitsChange::new(default_ttl_ms, max_bytes, evicts);
+    bound_quotas::update(call, input.path.bucket.0.clone(), change, binds_quota).await?;
     Ok(Json(described::describe(call, input.path.bucket.0).await?.into()))
 }
 

@@ -193,11 +193,14 @@ pub(crate) async fn caller(call: &Call, input: Input<(), (), CookieHeaders>) -> 
     Ok(Json(CallerView { key_grants, ..CallerView::new(permissions, is_logged_in) }))
 }
 
+/// Browsers drop a cookie whose name and value are longer.
+const COOKIE_BYTES_MAX: usize = 4_096;
+
 /// The credentials of a login.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Login {
-    /// As `drey token create` printed it.
+    /// As `drey token create` printed it, or a JSON Web Token of an issuer.
     token: String,
 }
 
@@ -208,10 +211,15 @@ pub(crate) struct WithCookie(Option<HeaderValue>, Json<CallerView>);
 pub(crate) async fn log_in(call: &Call, input: Input<(), (), (), JsonBody<Login>>) -> Result<WithCookie, Refusal> {
     let JsonBody(Login { token }) = input.body;
     let bearer = bearer(token.as_bytes()).ok_or_else(|| Refusal::invalid("no token has such characters"))?;
+    call.await_key_of(token.trim().as_bytes()).await;
     let permissions = call.permissions_with(bearer)?;
     // Without tokens, the cluster serves the caller anyway.
     let session = if permissions.name.is_some() { call.issue_session(token.trim())? } else { String::new() };
-    let cookie = cookie(call, &URL_SAFE_NO_PAD.encode(session), "");
+    let session = URL_SAFE_NO_PAD.encode(session);
+    if COOKIE.len() + session.len() > COOKIE_BYTES_MAX {
+        return Err(Refusal::invalid("the token is too long for a cookie: let its issuer leave out some claims"));
+    }
+    let cookie = cookie(call, &session, "");
     Ok(WithCookie(cookie, Json(CallerView::new(permissions, true))))
 }
 

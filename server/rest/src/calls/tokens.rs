@@ -55,6 +55,10 @@ pub(crate) struct NewToken {
     expires: Option<Ttl>,
     /// With it, the name and this password serve instead of the token.
     password: Option<String>,
+    /// The bucket of its clients of etcd and Consul. Without it, its first grants that name a bucket decide.
+    home: Option<String>,
+    /// The bucket that is its database 0 in Redis. The empty name stands for its home.
+    redis_home: Option<String>,
 }
 
 /// A token that was created.
@@ -64,6 +68,27 @@ pub(crate) struct CreatedToken {
     /// The token. It cannot be read later.
     #[serde(skip_serializing_if = "Option::is_none")]
     token: Option<String>,
+    /// If this is the first identity, the members that have not confirmed it. Until they catch up, they may serve
+    /// callers without credentials.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unconfirmed_members: Option<Vec<String>>,
+}
+
+impl CreatedToken {
+    fn new(name: String, response: proto::CreateTokenResponse) -> Json<CreatedToken> {
+        let unconfirmed_members = Some(response.unconfirmed_members).filter(|members| !members.is_empty());
+        Json(CreatedToken { name, token: response.token, unconfirmed_members })
+    }
+}
+
+/// The buckets of the clients that name none.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Home {
+    etcd: String,
+    consul: String,
+    /// Its database 0 in Redis, if that is not the bucket `default`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    redis: Option<String>,
 }
 
 /// A token, without its secret part.
@@ -89,6 +114,8 @@ pub(crate) struct Token {
     disabled: bool,
     /// Rules of a Redis ACL, such as `+@read`. With any, it can use only the Redis protocol.
     commands: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    home: Option<Home>,
 }
 
 impl From<proto::Token> for Token {
@@ -105,6 +132,7 @@ impl From<proto::Token> for Token {
             last_used_ms: token.last_used_ms,
             disabled: token.disabled,
             commands: token.commands,
+            home: token.home.map(|proto::Home { etcd, consul, redis }| Home { etcd, consul, redis }),
         }
     }
 }
@@ -132,10 +160,21 @@ pub(crate) async fn create(
     call: &Call,
     input: Input<(), (), (), JsonBody<NewToken>>,
 ) -> Result<Json<CreatedToken>, Refusal> {
-    let JsonBody(NewToken { name, grants, roles, admin, certificate, expires, password }) = input.body;
+    let JsonBody(NewToken { name, grants, roles, admin, certificate, expires, password, home, redis_home }) =
+        input.body;
     let ttl_ms = expires.and_then(milliseconds);
-    let request = CreateTokenRequest { name: name.clone(), grants, admin, certificate, ttl_ms, password, roles };
-    Ok(Json(CreatedToken { name, token: users::create(call, request).await?.token }))
+    let request = CreateTokenRequest {
+        name: name.clone(),
+        grants,
+        admin,
+        certificate,
+        ttl_ms,
+        password,
+        roles,
+        home,
+        redis_home,
+    };
+    Ok(CreatedToken::new(name, users::create(call, request).await?))
 }
 
 /// The parameters in the path of a token.
@@ -169,18 +208,41 @@ pub(crate) struct TokenChange {
     disabled: Option<bool>,
     /// The user expires this long from now.
     expires: Option<Ttl>,
+    /// Moves its clients to this bucket. Its keys stay where they are.
+    home: Option<String>,
+    /// Its database 0 in Redis. The empty name stands for its home, and `default` for the shared databases.
+    redis_home: Option<String>,
 }
 
 pub(crate) async fn update(
     call: &Call,
     input: Input<TokenPath, (), (), JsonBody<TokenChange>>,
 ) -> Result<Json<Token>, Refusal> {
-    let JsonBody(TokenChange { add_grants, remove_grants, add_roles, remove_roles, admin, disabled, expires }) =
-        input.body;
+    let JsonBody(TokenChange {
+        add_grants,
+        remove_grants,
+        add_roles,
+        remove_roles,
+        admin,
+        disabled,
+        expires,
+        home,
+        redis_home,
+    }) = input.body;
     let ttl_ms = expires.map(|ttl| milliseconds(ttl).unwrap_or(0));
     let name = input.path.name;
-    let request =
-        UpdateTokenRequest { name, add_grants, remove_grants, add_roles, remove_roles, admin, disabled, ttl_ms };
+    let request = UpdateTokenRequest {
+        name,
+        add_grants,
+        remove_grants,
+        add_roles,
+        remove_roles,
+        admin,
+        disabled,
+        ttl_ms,
+        home,
+        redis_home,
+    };
     Ok(Json(users::update(call, request).await?.into()))
 }
 
@@ -200,12 +262,12 @@ pub(crate) async fn rotate(
 ) -> Result<Json<CreatedToken>, Refusal> {
     let Rotation { password, grace_ms } = input.body.map_or_else(Rotation::default, |JsonBody(body)| body);
     let request = RotateTokenRequest { name: input.path.name.clone(), password, grace_ms, finish: false };
-    Ok(Json(CreatedToken { name: input.path.name, token: users::rotate(call, request).await?.token }))
+    Ok(CreatedToken::new(input.path.name, users::rotate(call, request).await?))
 }
 
 pub(crate) async fn finish_rotation(call: &Call, input: Input<TokenPath>) -> Result<Json<CreatedToken>, Refusal> {
     let request = RotateTokenRequest { name: input.path.name.clone(), finish: true, ..RotateTokenRequest::default() };
-    Ok(Json(CreatedToken { name: input.path.name, token: users::rotate(call, request).await?.token }))
+    Ok(CreatedToken::new(input.path.name, users::rotate(call, request).await?))
 }
 
 /// The parameters in the path of a certificate.

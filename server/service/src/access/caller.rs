@@ -1,18 +1,19 @@
 //! The callers of a node, and their rights.
 //!
-//! The rights of a caller depend on its credentials (a [`Proof`] or a token) and on the
+//! The [rights](super::rights) of a caller depend on its credentials (a [`Proof`] or a token) and on the
 //! [`AccessRules`] of the node. They are cached until the rules change. So the check of a call is a
 //! comparison of numbers, and a revoked token is refused at once.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use drey_core::Error;
 use drey_core::internal::access::{BucketRights, KeyGrant, Privileges, User};
-use drey_core::internal::{Operation, ReadOp};
+use drey_core::internal::{Command, Operation, ReadOp, Write};
+use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::system::{Grant, Permission};
 use drey_io::{AccessRules, Proof, Stream, runtime};
@@ -20,13 +21,15 @@ use drey_tls::hash_token;
 use drey_tls::internal::Login;
 use http::{HeaderMap, HeaderValue, header};
 
+use super::issuers::verification::{self, UNKNOWN_KEY};
 use super::logins::has_ended;
 use super::principal::Principal;
+use super::rights::{NO_ADMINISTRATOR_YET, NOT_KNOWN_YET, ONLY_REDIS, Rights};
 use crate::ownership::KnownSessions;
 
 /// The client at the other end of a connection. Clones are cheap.
 #[derive(Clone, Debug)]
-pub struct Caller(Rc<CallerState>);
+pub struct Caller(pub(super) Rc<CallerState>);
 
 impl fmt::Debug for CallerState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,45 +40,36 @@ impl fmt::Debug for CallerState {
     }
 }
 
-struct CallerState {
+pub(super) struct CallerState {
     address: SocketAddr,
     local_port: Cell<u16>,
     /// Whether its connection may stay open without a login.
     is_guest: Cell<bool>,
     /// `None` if the connection is not encrypted.
-    proof: Option<Proof>,
+    pub(super) proof: Option<Proof>,
     /// See [`Stream::certificate`].
     certificate: Option<Rc<str>>,
+    pub(super) spiffe_id: Option<Rc<str>>,
     /// Whether its protocol enforces rules for commands.
-    checks_commands: Cell<bool>,
+    pub(super) checks_commands: Cell<bool>,
     /// Its token, which is also passed on to other members. Opening a login puts the real token here.
-    token: RefCell<Option<Vec<u8>>>,
+    pub(super) token: RefCell<Option<Vec<u8>>>,
     /// The login that its request has shown, and until when further requests may use that.
-    login: Option<(Login, Cell<u64>)>,
+    pub(super) login: Option<(Login, Cell<u64>)>,
     /// The rights, with the number of rule changes at which they were determined.
-    cached_rights: RefCell<Option<(u64, Rights)>>,
+    pub(super) cached_rights: RefCell<Option<(u64, Rights)>>,
     /// Whether any request of the connection was served, whatever its token.
     was_served: Rc<Cell<bool>>,
     /// The caller of the last request, because the requests of a connection usually have the same
     /// token.
     last_request: RefCell<Option<(HeaderValue, Caller)>>,
+    /// The callers of the requests with tokens. One that still exists is the last one, or has a call in progress.
+    requests: RefCell<Vec<Weak<CallerState>>>,
+    /// The token for the name and the password in its header, once these were right.
+    pub(super) token_of_password: RefCell<Option<Vec<u8>>>,
+    /// Its home, once that is known to need no further preparation for the APIs of etcd and Consul.
+    open_home: RefCell<Option<BucketName>>,
     sessions: KnownSessions,
-}
-
-/// The rights of a caller.
-#[derive(Clone)]
-enum Rights {
-    /// Everything.
-    All,
-    /// Everything except changes of the cluster.
-    Buckets,
-    /// Those of its identity.
-    Identity(Rc<Principal>),
-    /// The state of the node, which members ask each other for when they have no majority. Whether
-    /// there are more is not known yet.
-    Status,
-    /// None, for this reason.
-    None(&'static str),
 }
 
 /// The permissions of a caller, as reported to the caller itself.
@@ -99,18 +93,6 @@ pub struct Permissions {
     pub has_tokens: bool,
 }
 
-const NO_CERTIFICATE: &str = "this node serves only clients with a certificate: use --tls-cert and --tls-key";
-const NO_TOKEN: &str = "this cluster serves only clients that show who they are: use a token, such as the one that \
-                        `drey token create` prints";
-const UNKNOWN_TOKEN: &str = "the token is unknown or revoked";
-const UNKNOWN_NAME: &str = "the name in the certificate has no rights here: `drey token create NAME --certificate` gives \
-                            it some";
-const EXPIRED: &str = "the token has expired";
-const DISABLED: &str = "the identity is disabled";
-const REVOKED_CERTIFICATE: &str = "the certificate is revoked";
-const ONLY_REDIS: &str = "the identity has rules for the commands of Redis, so it can use only that protocol";
-const NOT_KNOWN_YET: &str = "it does not know yet who may use the cluster";
-const NO_ADMINISTRATOR_YET: &str = "the cluster has no administrator yet";
 const NEEDS_SECRET: &str = "changes of the cluster need its secret: set --cluster-secret-file FILE \
                             to the same file as on its nodes, or use the token of an administrator";
 const NEEDS_NODE_CERTIFICATE: &str = "this needs the certificate of a node (--tls-cert and \
@@ -125,6 +107,10 @@ impl CallerState {
             is_guest: Cell::new(false),
             proof,
             certificate: None,
+            spiffe_id: None,
+            requests: RefCell::default(),
+            token_of_password: RefCell::default(),
+            open_home: RefCell::default(),
             checks_commands: Cell::new(false),
             token: RefCell::default(),
             login: None,
@@ -149,7 +135,8 @@ impl Caller {
     pub fn of(stream: &Stream) -> Caller {
         let state = CallerState::new(stream.peer(), stream.proof().cloned());
         let certificate = stream.certificate().map(Rc::from);
-        Caller(Rc::new(CallerState { certificate, local_port: stream.local_port().into(), ..state }))
+        let spiffe_id = stream.spiffe_id().map(Rc::from);
+        Caller(Rc::new(CallerState { certificate, spiffe_id, local_port: stream.local_port().into(), ..state }))
     }
 
     /// Returns the port that the caller has connected to, or 0.
@@ -190,12 +177,16 @@ impl Caller {
                 let until_ms = login.as_ref().map(|login| Cell::new(login.expires_ms));
                 let caller = Caller(Rc::new(CallerState {
                     certificate: self.0.certificate.clone(),
+                    spiffe_id: self.0.spiffe_id.clone(),
                     token: Some(token.to_vec()).into(),
                     login: login.zip(until_ms),
                     was_served: Rc::clone(&self.0.was_served),
                     ..CallerState::new(self.0.address, self.0.proof.clone())
                 }));
                 *last = Some((shown.clone(), caller.clone()));
+                let mut requests = self.0.requests.borrow_mut();
+                requests.retain(|request| request.strong_count() > 0);
+                requests.push(Rc::downgrade(&caller.0));
                 caller
             }
         }
@@ -228,7 +219,9 @@ impl Caller {
             principal.note_use();
             return Ok(Arc::clone(user));
         }
-        Err(Error::Unauthenticated("the name or the token is wrong".to_owned()))
+        // Clients of etcd must send some name, and that of an issuer's token does not depend on it.
+        let refusal = |why: &str| Error::Unauthenticated(why.to_owned());
+        verification::verify(rules, token).unwrap_or(Err("the name or the token is wrong")).map_err(refusal)
     }
 
     /// Returns whether the last request of the connection had this authorization header.
@@ -240,7 +233,7 @@ impl Caller {
         self.0.certificate.as_deref()
     }
 
-    fn is_revoked(&self, rules: &AccessRules) -> bool {
+    pub(super) fn is_revoked(&self, rules: &AccessRules) -> bool {
         self.certificate().is_some_and(|certificate| rules.identities().is_revoked(certificate))
     }
 
@@ -253,12 +246,22 @@ impl Caller {
     /// Returns whether this node serves the client of a connection: it has done so since the last
     /// call of this method, or would do so now.
     pub fn is_served(&self, rules: &AccessRules) -> bool {
-        let would_serve = |caller: &Caller| !matches!(caller.rights(rules), Rights::None(_));
-        let last_request = self.0.last_request.borrow();
-        self.0.was_served.take()
-            || self.0.is_guest.get()
-            || would_serve(self)
-            || last_request.as_ref().is_some_and(|(_, caller)| would_serve(caller))
+        // A stream whose token has ended gets the time until the next call of this method to send its error. Redis has
+        // no such streams, and its client logs in again only on a new connection.
+        let would_serve = self.would_serve(rules);
+        let was_served = self.0.was_served.replace(would_serve) && !(self.0.checks_commands.get() && self.has_token());
+        would_serve || was_served || self.0.is_guest.get()
+    }
+
+    /// A proxy sends the calls of several callers over one connection, which must last while any of them has rights.
+    fn would_serve(&self, rules: &AccessRules) -> bool {
+        !matches!(self.rights(rules), Rights::None(_))
+            || self.0.requests.borrow().iter().filter_map(Weak::upgrade).any(|state| Caller(state).would_serve(rules))
+    }
+
+    /// Returns whether the caller's token is that of an issuer, and none of the issuer's known keys has signed it.
+    pub(super) fn lacks_key(&self, rules: &AccessRules) -> bool {
+        rules.identities().has_issuers() && matches!(self.rights(rules), Rights::None(UNKNOWN_KEY))
     }
 
     /// Returns the name of the caller for the audit log.
@@ -266,19 +269,28 @@ impl Caller {
         match (self.rights(rules), &self.0.proof) {
             (Rights::Identity(identity), _) => identity.user().name.clone(),
             (_, Some(Proof::Secret)) => "the cluster secret".to_owned(),
-            (_, Some(Proof::NodeCertificate(name) | Proof::ClientCertificate(name))) => name.to_string(),
-            _ => "anonymous".to_owned(),
+            _ => self.certificate_name(rules).unwrap_or("anonymous").to_owned(),
         }
     }
 
-    /// Returns whether the caller has proved that it is a member or an operator. Tokens do not
-    /// change this.
+    /// Returns whether the cluster knows who the caller is.
+    pub(crate) fn is_identified(&self, rules: &AccessRules) -> bool {
+        matches!(self.rights(rules), Rights::Identity(_)) || self.has_proof_of_member(rules)
+    }
+
+    /// Returns whether the caller has the rights of a member or an operator. A token takes them away.
     pub(crate) fn belongs_to_cluster(&self, rules: &AccessRules) -> bool {
-        match &self.0.proof {
-            Some(Proof::Secret) => true,
-            Some(Proof::NodeCertificate(name)) => !rules.has_or_had_identity(name) && !self.is_revoked(rules),
-            _ => false,
-        }
+        self.has_proof_of_member(rules) && !self.has_token()
+    }
+
+    /// Returns whether [`Caller::note_open_home`] was last called with this bucket.
+    pub(crate) fn has_open_home(&self, bucket: &BucketName) -> bool {
+        self.0.open_home.borrow().as_ref() == Some(bucket)
+    }
+
+    /// Notes that the caller's home needs no further preparation.
+    pub(crate) fn note_open_home(&self, bucket: &BucketName) {
+        self.0.open_home.replace(Some(bucket.clone()));
     }
 
     /// Returns the permissions of the caller.
@@ -404,7 +416,25 @@ impl Caller {
             rules,
             operation.permission().map(|(permission, bucket)| (permission, bucket.as_str())),
             Some(operation),
-        )
+        )?;
+        match operation {
+            Operation::Write(Command { bucket, write, .. }) if write.can_escape_quota() => {
+                self.may_change_quota(rules, bucket)?;
+                if let Write::RenameBucket { to, .. } = write { self.may_change_quota(rules, to) } else { Ok(()) }
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the quota of a bucket is bound, and the caller is no administrator of the cluster.
+    pub(crate) fn may_change_quota(&self, rules: &AccessRules, bucket: &BucketName) -> Result<(), Error> {
+        if !rules.identities().is_quota_bound(bucket.as_str()) || self.may_administer(rules).is_ok() {
+            return Ok(());
+        }
+        Err(Error::PermissionDenied(format!(
+            "the quota of bucket {bucket} is bound, so only an administrator of the cluster can change its maximum \
+             size, create, drop or replace it, or let it follow another store"
+        )))
     }
 
     /// Fails if the caller is not served, or lacks this permission both for a bucket and for the keys of an operation.
@@ -459,89 +489,6 @@ impl Caller {
             Rights::Buckets => NEEDS_ADMINISTRATOR.to_owned(),
         };
         Err(Error::PermissionDenied(why))
-    }
-
-    fn rights(&self, rules: &AccessRules) -> Rights {
-        if let Some((changes, rights)) = &*self.0.cached_rights.borrow()
-            && *changes == rules.changes
-            && rules.is_certain
-        {
-            return match rights {
-                Rights::Identity(identity) if identity.is_expired() => Rights::None(EXPIRED),
-                rights => rights.clone(),
-            };
-        }
-        let rights = self.determine_rights(rules);
-        // Do not cache rights that are not certain yet.
-        if rules.is_certain && !matches!(rights, Rights::Status) {
-            *self.0.cached_rights.borrow_mut() = Some((rules.changes, rights.clone()));
-        }
-        rights
-    }
-
-    fn rights_of(&self, principal: Principal) -> Rights {
-        match principal.user() {
-            _ if principal.is_expired() => Rights::None(EXPIRED),
-            user if !user.is_enabled => Rights::None(DISABLED),
-            user if user.commands.is_some() && !self.0.checks_commands.get() => Rights::None(ONLY_REDIS),
-            _ => Rights::Identity(Rc::new(principal)),
-        }
-    }
-
-    /// Returns the holder of the caller's token or login.
-    fn token_holder(&self, rules: &AccessRules) -> Option<Principal> {
-        let mut session_end_ms = None;
-        if let Some((login, _)) = &self.0.login {
-            let secrets = &rules.identities().user(&login.name)?.secrets;
-            self.0.token.replace(Some(secrets.iter().find_map(|secret| login.open(&secret.hash))?));
-            session_end_ms = (login.idle_ms == 0).then_some(login.expires_ms);
-        }
-        let (user, secret) = rules.identities().holder_of(&hash_token(self.0.token.borrow().as_ref()?))?;
-        Some(Principal::new(rules, user, Some(secret), session_end_ms))
-    }
-
-    fn determine_rights(&self, rules: &AccessRules) -> Rights {
-        if self.is_revoked(rules) {
-            return Rights::None(REVOKED_CERTIFICATE);
-        }
-        let certificate = match &self.0.proof {
-            Some(Proof::Secret) => return Rights::All,
-            Some(Proof::NodeCertificate(name)) if !rules.has_or_had_identity(name) => {
-                // The name may have got an identity while this node was away.
-                return if rules.is_current() || rules.has_member(name) { Rights::All } else { Rights::Status };
-            }
-            Some(Proof::NodeCertificate(name) | Proof::ClientCertificate(name)) => Some(name),
-            None | Some(Proof::Nothing) if rules.requires_certificates => return Rights::None(NO_CERTIFICATE),
-            None | Some(Proof::Nothing) => None,
-        };
-        let identities = rules.identities();
-        if !rules.is_certain {
-            // A token may have been revoked, or created, while this node was away.
-            return if rules.allows_anonymous { Rights::Buckets } else { Rights::None(NOT_KNOWN_YET) };
-        }
-        if rules.awaits_administrator {
-            return Rights::None(NO_ADMINISTRATOR_YET);
-        }
-        let anonymous = if rules.requires_proof { Rights::Buckets } else { Rights::All };
-        match (self.token_holder(rules), certificate) {
-            (Some(principal), _) => self.rights_of(principal),
-            // A cluster without identities accepts any token, as Redis accepts any password for its default user. A
-            // client of Redis has a token only if that was valid, and must not gain rights by losing its user.
-            _ if self.has_token() && (!identities.is_empty() || self.0.checks_commands.get()) => {
-                Rights::None(UNKNOWN_TOKEN)
-            }
-            (_, Some(_)) if identities.is_empty() => Rights::Buckets,
-            (_, Some(name)) => match identities.user(name) {
-                Some(user) if user.by_certificate => self.rights_of(Principal::new(rules, user, None, None)),
-                _ if rules.allows_anonymous => Rights::Buckets,
-                // An identity with a token must use its token.
-                Some(_) => Rights::None(NO_TOKEN),
-                None => Rights::None(UNKNOWN_NAME),
-            },
-            _ if rules.allows_anonymous && identities.is_empty() => anonymous,
-            _ if rules.allows_anonymous => Rights::Buckets,
-            _ => Rights::None(NO_TOKEN),
-        }
     }
 }
 

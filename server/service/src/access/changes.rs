@@ -1,5 +1,6 @@
 //! Stores changes of users and roles, and waits until the members know them.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -8,10 +9,13 @@ use drey_core::internal::access::AccessChange;
 use drey_core::internal::{Command, Operation, Reply, Write};
 use drey_core::name::BucketName;
 use drey_core::system::{Identities, Members};
+use drey_core::wire::format::FORMAT_WITH_HOMES;
+use drey_io::internal::LastUses;
 use drey_io::runtime;
 use futures_lite::future;
 use futures_util::future::join_all;
 
+use super::users::UNCONFIRMED;
 use crate::members::Administration;
 use crate::{Backend, wrong_reply};
 use drey_core::printable::printable;
@@ -35,27 +39,69 @@ impl<B: Backend> Administration<'_, B> {
     pub async fn change_access<T, E: From<Error>>(
         &self,
         action: &str,
-        mut plan: impl AsyncFnMut(&Identities, &mut AccessChange) -> Result<T, E>,
+        plan: impl AsyncFnMut(&Identities, &mut AccessChange) -> Result<T, E>,
     ) -> Result<T, E> {
+        Ok(self.change_access_and_confirm(action, plan).await?.0)
+    }
+
+    /// Like [`Self::change_access`]. If callers need credentials from this change on, it also returns the names of the
+    /// members that have not confirmed it.
+    pub(super) async fn change_access_and_confirm<T, E: From<Error>>(
+        &self,
+        action: &str,
+        mut plan: impl AsyncFnMut(&Identities, &mut AccessChange) -> Result<T, E>,
+    ) -> Result<(T, Vec<String>), E> {
         let began = Instant::now();
         loop {
             let mut change = AccessChange::default();
-            let planned = plan(self.current_members().await?.identities(), &mut change).await?;
+            let members = self.current_members().await?;
+            let planned = plan(members.identities(), &mut change).await?;
             if change.is_empty() {
-                return Ok(planned);
+                return Ok((planned, Vec::new()));
             }
-            match self.store_access(action, Write::ChangeAccess(change.into()), began).await {
+            if members.format() >= FORMAT_WITH_HOMES {
+                self.note_users_without_certificates(members.identities(), &mut change).await;
+            }
+            let is_first = change.enforces && members.identities().is_empty();
+            match self.store_access(action, Write::ChangeAccess(change.into()), began, is_first).await {
                 Err(Error::ConditionFailed) if began.elapsed().as_millis() < self.call().left_ms().into() => {}
                 Err(Error::ConditionFailed) => {
                     return Err(Error::Overloaded("others keep changing the same user".into()).into());
                 }
-                stored => return Ok(stored.and(Ok(planned))?),
+                stored => return Ok((planned, stored?)),
             }
         }
     }
 
-    /// Sends a write to the system group, and waits for the members in reach.
-    pub(super) async fn store_access(&self, action: &str, write: Write, began: Instant) -> Result<(), Error> {
+    /// Any user of etcd's API can log in with a certificate, but most never have one. If the cluster remembered all their
+    /// names for ever, short-lived users would fill that list. In doubt, a user counts as having had a certificate.
+    async fn note_users_without_certificates(&self, identities: &Identities, change: &mut AccessChange) {
+        let removed = change.removed_users().filter_map(|name| identities.user(name));
+        let of_etcd: Vec<_> = removed.filter(|user| user.by_certificate && user.has_expiring_logins).collect();
+        let Ok(node) = self.call().backend().node() else { return };
+        if of_etcd.is_empty() {
+            return;
+        }
+        let (uses, is_complete) = LastUses::of_members(node).await;
+        let verifies_certificates = drey_io::internal::verifies_certificates(node);
+        for user in of_etcd {
+            let was_seen = uses.contains_key(&user.owner.number());
+            let may_be_unseen = verifies_certificates && (user.secrets.is_empty() || !is_complete);
+            if !was_seen && !may_be_unseen {
+                change.note_without_certificate(user.name.clone());
+            }
+        }
+    }
+
+    /// Sends a write to the system group, and waits for the members in reach. If the write `is_first` to require
+    /// credentials, returns the names of the members that have not confirmed it.
+    pub(super) async fn store_access(
+        &self,
+        action: &str,
+        write: Write,
+        began: Instant,
+        is_first: bool,
+    ) -> Result<Vec<String>, Error> {
         let command = Command { bucket: BucketName::DEFAULT, id: None, write };
         command.validate()?;
         let changes = match self.call().ask(Operation::Write(command)).await {
@@ -68,33 +114,45 @@ impl<B: Backend> Administration<'_, B> {
         let changes = self.audit(&printable(action, ACTION_CHARS_MAX), changes)?;
         // A new token must reach its caller, because it cannot be read later.
         let patience = LAG_MAX.min(Duration::from_millis(self.call().left_ms() / 2).saturating_sub(began.elapsed()));
-        self.wait_until_known(changes, patience).await;
-        Ok(())
+        let confirmed = self.wait_until_known(changes, patience).await;
+        let mut unconfirmed = Vec::new();
+        if is_first && let Ok(node) = self.call().backend().node() {
+            let members = drey_io::internal::members(node);
+            unconfirmed.extend(members.iter().map(|it| it.name.clone()).filter(|name| !confirmed.contains(name)));
+        }
+        if !unconfirmed.is_empty() {
+            let members = unconfirmed.join(", ");
+            tracing::warn!(members, "these members have not confirmed that callers need credentials: {UNCONFIRMED}");
+        }
+        Ok(unconfirmed)
     }
 
     /// Waits until each member in reach has applied so many changes. Even this node may learn of one after the leader's
-    /// reply.
-    pub(crate) async fn wait_until_known(&self, changes: u64, patience: Duration) {
-        future::or(self.poll_members(changes), runtime::sleep(patience)).await;
+    /// reply. Returns the names of those that have confirmed it.
+    pub(crate) async fn wait_until_known(&self, changes: u64, patience: Duration) -> Vec<String> {
+        let confirmed = RefCell::default();
+        future::or(self.poll_members(changes, &confirmed), runtime::sleep(patience)).await;
+        confirmed.into_inner()
     }
 
-    async fn poll_members(&self, changes: u64) {
+    async fn poll_members(&self, changes: u64, confirmed: &RefCell<Vec<String>>) {
         let backend = self.call().backend();
         let Some((node, status)) = backend.node().ok().zip(backend.status().await.ok()) else { return };
         let in_reach = status.members.iter().filter(|it| it.id == status.node || status.reachable.contains(&it.id));
         let token = self.call().caller().token();
-        let others = in_reach.filter_map(|member| node.other_member(&member.name, token.as_deref()).ok());
-        join_all(others.map(async |other| {
+        let others = in_reach.filter_map(|it| Some((&it.name, node.other_member(&it.name, token.as_deref()).ok()?)));
+        join_all(others.map(async |(name, other)| {
             loop {
                 let known = match &other {
                     Some(other) => other.ask(async |client| Ok(client.status().await?.member_changes)).await,
                     None => Ok(backend.member_changes()),
                 };
-                // If the change has ended the access of its author, a refusal shows that the member knows it.
-                if !known.is_ok_and(|known| known < changes) {
-                    return;
+                match known {
+                    Ok(known) if known < changes => runtime::sleep(POLL_INTERVAL).await,
+                    // If the change has ended the access of its author, a refusal shows that the member knows it.
+                    Ok(_) | Err(Error::PermissionDenied(_)) => return confirmed.borrow_mut().push(name.clone()),
+                    Err(_) => return,
                 }
-                runtime::sleep(POLL_INTERVAL).await;
             }
         }))
         .await;

@@ -60,8 +60,8 @@ impl<B: Backend> Call<B> {
     }
 
     fn issue(&self, user: &User, token: &str, ttl_ms: u64, idle_ms: u64) -> Result<String, Error> {
-        // An older member would refuse a login.
-        if self.backend().access().format() < FORMAT_WITH_FORKS {
+        // An older member would refuse a login. An issuer's token has no stored secret to seal it, and expires anyway.
+        if self.backend().access().format() < FORMAT_WITH_FORKS || user.secrets.is_empty() {
             return Ok(token.to_owned());
         }
         Login::issue(&user.name, token.as_bytes(), runtime::now().wall_ms.saturating_add(ttl_ms), idle_ms)

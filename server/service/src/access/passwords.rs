@@ -3,9 +3,12 @@
 //! A slow hash turns the password into one of the user's tokens, which then serves like any other. Each node remembers
 //! the passwords that were right, so that further logins are quick. All attempts of an address for a user take turns,
 //! and a wrong one delays the next. A right password must wait for its turn too, or its quick reply would give it away.
+//! A wrong password that the address has sent before is no new guess, so it is refused at once and delays nobody.
 
+use std::collections::{HashSet, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::rc::Rc;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -22,15 +25,22 @@ use drey_tls::{derive_token, hash_token, is_generated_token};
 use futures_lite::future;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue};
+use tokio::sync::Semaphore;
 
+use super::issuers::verification::issuers_of;
 use crate::{Backend, Call, audit};
 
 pub(super) const PASSWORD_BYTES_MAX: usize = 1_024;
-/// The time between two guesses of an address, and the longest wait for a turn.
+/// The time between two guesses of an address, and the longest wait behind wrong ones.
 const TURN: Duration = Duration::from_millis(200);
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// Further addresses share one queue for each user.
 const QUEUES_MAX: usize = 1_024;
+/// How many wrong passwords a node remembers.
+const WRONG_MAX: usize = 8_192;
+/// A node hashes at most so many passwords at once, and one for so much of its memory budget. Each takes 19 MiB.
+const HASHES_MAX: usize = 4;
+const BUDGET_BYTES_PER_HASH: u64 = 256 << 20;
 
 #[derive(Default)]
 struct Logins {
@@ -38,11 +48,29 @@ struct Logins {
     known: SortedMap<TokenHash, Known>,
     /// Its size after the removed ones were last dropped.
     known_before: usize,
-    queues: SortedMap<(Owner, Option<IpAddr>), Queue>,
+    queues: SortedMap<(Owner, Option<IpAddr>), Arc<Queue>>,
+    /// The [digests](guess_of) of the wrong passwords, and the same in the order of their arrival.
+    wrong: HashSet<TokenHash>,
+    oldest_wrong: VecDeque<TokenHash>,
 }
 
-/// A fair lock around the time of the next turn.
-type Queue = Arc<tokio::sync::Mutex<Instant>>;
+/// The attempts of an address for a user.
+struct Queue {
+    /// A fair lock around the time of the next turn.
+    next_turn: tokio::sync::Mutex<Instant>,
+    wrong_guesses: AtomicU64,
+}
+
+/// The places for slow hashes. After a restart, all programs log in at once, and wait here in order.
+struct Hashers(Semaphore);
+
+impl Default for Hashers {
+    fn default() -> Hashers {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let affordable = (drey_io::memory_budget() / BUDGET_BYTES_PER_HASH) as usize;
+        Hashers(Semaphore::new(cores.min(affordable).clamp(1, HASHES_MAX)))
+    }
+}
 
 struct Known {
     token: String,
@@ -56,6 +84,13 @@ fn locked(logins: &Mutex<Logins>) -> MutexGuard<'_, Logins> {
 
 fn digest(token: &str, password: &[u8]) -> TokenHash {
     hash_token(&[token.as_bytes(), password].concat())
+}
+
+/// Returns a digest of an attempt. It changes with the user's secrets, after which the same password may be right.
+fn guess_of(user: &User, address: IpAddr, password: &[u8]) -> TokenHash {
+    let secrets: Vec<u8> = user.secrets.iter().flat_map(|secret| secret.hash).collect();
+    let origin = format!("{} {}", user.owner.number(), network_of(address));
+    hash_token([hash_token(&secrets), hash_token(origin.as_bytes()), hash_token(password)].as_flattened())
 }
 
 /// Returns the SHA-256 in hexadecimal, as Redis stores a password.
@@ -77,15 +112,28 @@ fn network_of(address: IpAddr) -> IpAddr {
 }
 
 impl Logins {
-    fn queue(&mut self, user: Owner, address: IpAddr) -> Queue {
+    fn queue(&mut self, user: Owner, address: IpAddr) -> Arc<Queue> {
         let now = Instant::now();
         if self.queues.len() >= QUEUES_MAX {
-            self.queues
-                .retain(|_, queue| Arc::strong_count(queue) > 1 || queue.try_lock().is_ok_and(|next| *next > now));
+            self.queues.retain(|_, queue| {
+                Arc::strong_count(queue) > 1 || queue.next_turn.try_lock().is_ok_and(|next| *next > now)
+            });
         }
         let network = network_of(address);
         let has_room = self.queues.len() < QUEUES_MAX || self.queues.contains_key(&(user, Some(network)));
-        Arc::clone(self.queues.entry((user, has_room.then_some(network))).or_insert_with(|| Arc::new(now.into())))
+        let new = || Arc::new(Queue { next_turn: now.into(), wrong_guesses: AtomicU64::new(0) });
+        Arc::clone(self.queues.entry((user, has_room.then_some(network))).or_insert_with(new))
+    }
+
+    fn remember_wrong(&mut self, guess: TokenHash) {
+        if self.wrong.insert(guess) {
+            self.oldest_wrong.push_back(guess);
+        }
+        if self.oldest_wrong.len() > WRONG_MAX
+            && let Some(oldest) = self.oldest_wrong.pop_front()
+        {
+            self.wrong.remove(&oldest);
+        }
     }
 
     fn token_for(&self, user: &User, password: &[u8]) -> Option<String> {
@@ -117,6 +165,10 @@ impl<B: Backend> Call<B> {
     pub async fn token_for(&self, name: &[u8], secret: &[u8]) -> Result<Option<String>, Error> {
         let rules = self.backend().access();
         let identities = rules.identities();
+        if !issuers_of(&rules, secret).is_empty() {
+            Box::pin(self.await_key_of(secret)).await;
+            return Ok(None);
+        }
         let Some(user) = str::from_utf8(name).ok().and_then(|name| identities.user(name)) else { return Ok(None) };
         if user.secrets.iter().any(|secret| secret.kind == SecretKind::AnyPassword) {
             return Ok(Some(token_without_password(user)));
@@ -128,12 +180,26 @@ impl<B: Backend> Call<B> {
             return Ok(None);
         }
         let logins = state_of::<Mutex<Logins>>(self.backend().node()?);
-        let queue = locked(&logins).queue(user.owner, self.caller().address().ip());
+        let address = self.caller().address().ip();
+        let guess = guess_of(user, address, secret);
+        let is_repeated = || locked(&logins).wrong.contains(&guess);
+        if is_repeated() {
+            return Ok(None);
+        }
+        let queue = locked(&logins).queue(user.owner, address);
         let too_late = async {
+            // An attempt that only waits for the slow hashes of right passwords has no time limit here.
+            let wrong_guesses = queue.wrong_guesses.load(Relaxed);
             runtime::sleep(WAIT_MAX).await;
+            while queue.wrong_guesses.load(Relaxed) == wrong_guesses {
+                runtime::sleep(TURN).await;
+            }
             Err(Error::Overloaded("this address has sent too many wrong passwords".to_owned()))
         };
-        let mut next_turn = future::or(async { Ok(queue.lock().await) }, too_late).await?;
+        let mut next_turn = future::or(async { Ok(queue.next_turn.lock().await) }, too_late).await?;
+        if is_repeated() {
+            return Ok(None);
+        }
         if let Some(wait) = next_turn.checked_duration_since(Instant::now()) {
             runtime::sleep(wait).await;
         }
@@ -142,6 +208,9 @@ impl<B: Backend> Call<B> {
         let token = self.try_password(&logins, user, secret).await?;
         if token.is_some() {
             *next_turn = turn;
+        } else {
+            queue.wrong_guesses.fetch_add(1, Relaxed);
+            locked(&logins).remember_wrong(guess);
         }
         Ok(token)
     }
@@ -165,7 +234,10 @@ impl<B: Backend> Call<B> {
             if unknown.iter().all(|secret| secret.kind != kind) {
                 continue;
             }
-            let token = self.derive(Owner::ANONYMOUS, input, user).await?;
+            let hashers = state_of::<Hashers>(self.backend().node()?);
+            let place = hashers.0.acquire().await;
+            let token = self.derive(user.owner, input, user).await?;
+            drop(place);
             let hash = hash_token(token.as_bytes());
             if unknown.iter().any(|secret| secret.hash == hash && secret.kind == kind) {
                 let mut logins = locked(logins);
@@ -188,10 +260,15 @@ impl<B: Backend> Call<B> {
         let Some(login) = shown.and_then(|shown| basic(shown.as_bytes())) else { return Ok(None) };
         let mut words = login.splitn(2, |byte| *byte == b':');
         let (name, secret) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        let token = Box::pin(self.token_for(name, secret)).await?;
-        let token = token.as_ref().map_or(secret, |token| token.as_bytes());
-        let rules = self.backend().access();
-        let checked = self.caller().check_token(&rules, Some(name), token);
+        // A connection that has logged in with this header is not guessing, so it does not wait for a turn again.
+        let known = self.caller().0.token_of_password.take();
+        let token = match known {
+            Some(token) if self.caller().check_token(&self.backend().access(), Some(name), &token).is_ok() => token,
+            _ => Box::pin(self.token_for(name, secret)).await?.map_or_else(|| secret.to_vec(), String::into_bytes),
+        };
+        let token = token.as_slice();
+        let checked = self.caller().check_token(&self.backend().access(), Some(name), token);
+        self.caller().0.token_of_password.replace(checked.is_ok().then(|| token.to_vec()));
         let bearer = HeaderValue::try_from([b"Bearer ", token].concat());
         // Each request repeats the login of its connection.
         if checked.is_err() || !bearer.as_ref().is_ok_and(|bearer| self.caller().has_shown(bearer)) {

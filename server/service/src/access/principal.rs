@@ -46,6 +46,16 @@ impl Principal {
         }
     }
 
+    /// Returns the holder of an issuer's token. The cluster does not store such a user, nor when it was last seen.
+    pub(super) fn of_issuer(rules: &AccessRules, user: &Arc<User>) -> Principal {
+        Principal {
+            privileges: Privileges::of(user, rules.identities()).into(),
+            expires_ms: user.expires_ms,
+            last_use_ms: Arc::default(),
+            last_bucket: RefCell::default(),
+        }
+    }
+
     pub(super) fn user(&self) -> &User {
         &self.privileges.user
     }
@@ -63,10 +73,14 @@ impl Principal {
 
     /// Returns its rights in a bucket, unless all its grants are for whole buckets.
     pub(super) fn restrictions(&self, bucket: &str) -> Option<Arc<BucketRights>> {
-        self.privileges.is_restricted().then(|| match &mut *self.last_bucket.borrow_mut() {
+        self.privileges.is_restricted().then(|| self.rights_in(bucket))
+    }
+
+    fn rights_in(&self, bucket: &str) -> Arc<BucketRights> {
+        match &mut *self.last_bucket.borrow_mut() {
             Some((name, rights)) if name == bucket => Arc::clone(rights),
             last => Arc::clone(&last.insert((bucket.to_owned(), self.privileges.in_bucket(bucket).into())).1),
-        })
+        }
     }
 
     /// Fails unless the user has a permission for all of a bucket, or else for the keys of the operation.
@@ -76,7 +90,10 @@ impl Principal {
         bucket: &str,
         operation: Option<&Operation>,
     ) -> Result<(), Error> {
-        let allows = |operation| self.restrictions(bucket).is_some_and(|rights| rights.allows(operation));
+        let allows = |operation: &Operation| {
+            let is_for_readers = matches!(operation, Operation::Write(it) if it.write.concerns_only_a_lease());
+            (self.privileges.is_restricted() || is_for_readers) && self.rights_in(bucket).allows(operation)
+        };
         if self.privileges.may(permission, bucket) || operation.is_some_and(allows) {
             return Ok(());
         }

@@ -10,7 +10,8 @@ use drey_client::proto::{
 use drey_core::Error;
 use drey_core::internal::Write;
 use drey_core::internal::access::{
-    KEY_GRANTS_MAX, KeyGrant, Level, NAME_BYTES_MAX, ROLES_MAX, Record, RecordName, Secret, SecretKind, User,
+    Home, KEY_GRANTS_MAX, KeyGrant, Level, NAME_BYTES_MAX, Privileges, ROLES_MAX, Record, RecordName, Secret,
+    SecretKind, User,
 };
 use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
@@ -22,10 +23,16 @@ use drey_tls::internal::revocation_of;
 use drey_tls::{generate_token, hash_token};
 
 use super::acl;
+use super::homes::{self, HomeRequest};
 use super::roles::{describe_edits, edit_grants};
 use crate::members::Administration;
 use crate::{Backend, Budgets, Call};
 use drey_core::printable::printable;
+
+/// What the members do that have missed the first identity, and what an operator can do about it.
+pub const UNCONFIRMED: &str = "until they catch up, they may serve callers without credentials. Keep clients away from \
+                               them until `drey cluster` shows them as up to date, or restart them with \
+                               --admin-token-file";
 
 pub(super) fn no_token(error: impl std::fmt::Display) -> Error {
     Error::NotReady(format!("no token can be made: {error}"))
@@ -70,8 +77,10 @@ impl<B: Backend> Administration<'_, B> {
         Ok(token)
     }
 
-    pub(crate) async fn create_user(&self, request: CreateTokenRequest) -> Result<Option<String>, Error> {
-        let CreateTokenRequest { name, grants, admin, certificate, ttl_ms, password, roles } = request;
+    pub(crate) async fn create_user(&self, request: CreateTokenRequest) -> Result<CreateTokenResponse, Error> {
+        let CreateTokenRequest { name, grants, admin, certificate, ttl_ms, password, roles, home, redis_home } =
+            request;
+        let home = HomeRequest { home: home.as_deref(), redis_home: redis_home.as_deref() };
         let began = Instant::now();
         let mut user = User { is_admin: admin, by_certificate: certificate, ..User::new(name, runtime::now().wall_ms) };
         user.expires_ms = ttl_ms.map(|ttl_ms| user.created_ms.saturating_add(ttl_ms));
@@ -85,29 +94,36 @@ impl<B: Backend> Administration<'_, B> {
         };
         user.secrets.iter_mut().for_each(|secret| secret.created_ms = user.created_ms);
         let action = format!(
-            "create identity {}:{}{} admin={admin}",
+            "create identity {}:{}{} admin={admin}{}",
             user.name,
             describe_edits(&grants, &[]),
-            describe_edits(&roles, &[])
+            describe_edits(&roles, &[]),
+            describe_home(home)
         );
         if self.call().backend().access().format() < FORMAT_WITH_FORKS
+            && home.is_empty()
             && let Some(identity) = user.exact_identity()
         {
             let write = Write::System(SystemWrite::CreateIdentity { identity, only_first: false });
-            return self.store_access(&action, write, began).await.and(Ok(token));
+            let is_first = self.users().is_empty();
+            let unconfirmed_members = self.store_access(&action, write, began, is_first).await?;
+            return Ok(CreateTokenResponse { token, unconfirmed_members });
         }
-        self.change_access(&action, async |identities, change| {
+        let created = self.change_access_and_confirm(&action, async |identities, change| {
             if identities.user(&user.name).is_some() {
                 return self.audit(&action, Err(Error::identity_exists(&user.name)));
             }
             if identities.is_empty() && !user.is_permanent_administrator() {
                 return self.audit(&action, Err(Error::no_administrator()));
             }
-            change.put(identities, user.clone());
+            let mut user = user.clone();
+            home.settle(&mut user, identities)?;
+            change.put(identities, user);
             change.enforces = true;
-            Ok(token.clone())
-        })
-        .await
+            Ok(())
+        });
+        let ((), unconfirmed_members) = created.await?;
+        Ok(CreateTokenResponse { token, unconfirmed_members })
     }
 
     /// Revokes an identity. Returns whether there was one.
@@ -120,7 +136,7 @@ impl<B: Backend> Administration<'_, B> {
                 .await;
         }
         let existed = self.identities().any(|identity| identity.name == name);
-        self.store_access(&action, Write::System(SystemWrite::RevokeIdentity { name }), Instant::now())
+        self.store_access(&action, Write::System(SystemWrite::RevokeIdentity { name }), Instant::now(), false)
             .await
             .and(Ok(existed))
     }
@@ -128,7 +144,7 @@ impl<B: Backend> Administration<'_, B> {
 
 /// `Cluster.CreateToken`.
 pub async fn create(call: &Call, request: CreateTokenRequest) -> Result<CreateTokenResponse, Error> {
-    Ok(CreateTokenResponse { token: call.administration().await?.create_user(request).await? })
+    call.administration().await?.create_user(request).await
 }
 
 /// Removes an identity.
@@ -146,9 +162,14 @@ pub async fn list(call: &Call, _: ListTokensRequest) -> Result<ListTokensRespons
     let identities = administration.users();
     let revoked = |record| if let Record::RevokedCertificate(name) = record { Some(name) } else { None };
     Ok(ListTokensResponse {
-        tokens: identities.users().map(|user| describe(call, user, &uses)).collect(),
+        tokens: identities
+            .users()
+            .map(|user| describe(call, user, Privileges::of(user, identities).home(), &uses))
+            .collect(),
         revoked_certificates: identities.records().map_while(revoked).collect(),
-        is_pending: identities.is_empty() && identities.has_any(),
+        is_pending: identities.is_empty()
+            && (identities.users().next().is_some() || identities.roles().next().is_some()),
+        admitted_nodes: identities.admitted_nodes().map(str::to_owned).collect(),
     })
 }
 
@@ -167,7 +188,13 @@ fn effective_grant(call: &Call, user: &User, grant: &KeyGrant) -> KeyGrant {
     }
 }
 
-fn describe(call: &Call, user: &User, uses: &UseTimes) -> Token {
+/// Lists a request for a home for the audit log.
+pub(super) fn describe_home(HomeRequest { home, redis_home }: HomeRequest) -> String {
+    let home = home.map(|bucket| format!(" home={bucket}"));
+    home.into_iter().chain(redis_home.map(|bucket| format!(" redis_home={bucket}"))).collect()
+}
+
+fn describe(call: &Call, user: &User, home: Option<Home>, uses: &UseTimes) -> Token {
     let now_ms = runtime::now().wall_ms;
     let last_use = |secret: &Secret| uses.get(&secret.id()).copied();
     let valid = user.secrets.iter().filter(|secret| secret.expires_ms.is_none_or(|at_ms| at_ms > now_ms));
@@ -185,13 +212,25 @@ fn describe(call: &Call, user: &User, uses: &UseTimes) -> Token {
         last_used_ms: user.secrets.iter().filter_map(last_use).chain(uses.get(&user.owner.number()).copied()).max(),
         disabled: !user.is_enabled,
         commands: user.commands.clone().unwrap_or_default(),
+        home: home.map(homes::message),
     }
 }
 
 /// `Cluster.UpdateToken`.
 pub async fn update(call: &Call, request: UpdateTokenRequest) -> Result<Token, Error> {
-    let UpdateTokenRequest { name, add_grants, remove_grants, add_roles: added, remove_roles, admin, disabled, ttl_ms } =
-        &request;
+    let UpdateTokenRequest {
+        name,
+        add_grants,
+        remove_grants,
+        add_roles: added,
+        remove_roles,
+        admin,
+        disabled,
+        ttl_ms,
+        home,
+        redis_home,
+    } = &request;
+    let home = HomeRequest { home: home.as_deref(), redis_home: redis_home.as_deref() };
     let administration = call.administration().await?;
     let mut action = format!(
         "change identity {name}:{}{}",
@@ -201,6 +240,7 @@ pub async fn update(call: &Call, request: UpdateTokenRequest) -> Result<Token, E
     action.extend(admin.map(|admin| format!(" admin={admin}")));
     action.extend(disabled.map(|disabled| format!(" disabled={disabled}")));
     action.extend(ttl_ms.map(|ttl_ms| format!(" ttl_ms={ttl_ms}")));
+    action.push_str(&describe_home(home));
     let changed = administration.change_access(&action, async |identities, change| {
         let mut user = existing(identities, name)?;
         // A grant can be removed under the name that the list shows.
@@ -224,8 +264,9 @@ pub async fn update(call: &Call, request: UpdateTokenRequest) -> Result<Token, E
         if let Some(ttl_ms) = *ttl_ms {
             user.expires_ms = (ttl_ms > 0).then(|| runtime::now().wall_ms.saturating_add(ttl_ms));
         }
+        home.settle(&mut user, identities)?;
         change.put(identities, user.clone());
-        Ok(describe(call, &user, &UseTimes::new()))
+        Ok(describe(call, &user, homes::home_after_change(&user, identities), &UseTimes::new()))
     });
     changed.await
 }
@@ -250,7 +291,7 @@ pub async fn rotate(call: &Call, request: RotateTokenRequest) -> Result<CreateTo
                 .for_each(|old| old.expires_ms = Some(old.expires_ms.unwrap_or(end_ms).min(end_ms)));
         }
         change.put(identities, user);
-        Ok(CreateTokenResponse { token })
+        Ok(CreateTokenResponse { token, unconfirmed_members: Vec::new() })
     });
     changed.await
 }
@@ -280,7 +321,7 @@ pub async fn revoke_certificate(
 
 /// `Cluster.ImportUser`.
 pub async fn import(call: &Call, request: ImportUserRequest) -> Result<ImportUserResponse, Error> {
-    let ImportUserRequest { name, bucket, acl_rules, roles, grants } = request;
+    let ImportUserRequest { name, bucket, acl_rules, roles, grants, home } = request;
     let administration = call.administration().await?;
     let mut user = if acl_rules.is_empty() {
         new_etcd_user(name)
@@ -291,10 +332,18 @@ pub async fn import(call: &Call, request: ImportUserRequest) -> Result<ImportUse
     };
     add_roles(&mut user, &roles);
     edit_grants(&mut user.grants, &grants, &[])?;
-    let action = format!("import identity {}", user.name);
+    let home =
+        HomeRequest { home: home.as_deref(), redis_home: if acl_rules.is_empty() { None } else { home.as_deref() } };
+    home.settle(&mut user, &Identities::default())?;
+    let action = format!("import identity {}{}", user.name, describe_home(home));
     let changed = administration.change_access(&action, async |identities, change| {
-        if identities.user(&user.name).is_none() {
-            change.put(identities, user.clone());
+        match identities.user(&user.name) {
+            None => change.put(identities, user.clone()),
+            // Two stores that move in can have users of the same name, and the second would lose its access silently.
+            Some(other) if !home.is_empty() && other.stored_home() != user.stored_home() => {
+                return Err(Error::Refused("an identity of this name has another home: rename one of them".to_owned()));
+            }
+            Some(_) => {}
         }
         Ok(ImportUserResponse { created: !change.is_empty(), is_pending: identities.is_empty() })
     });

@@ -1,8 +1,5 @@
 //! Logs who has dropped or emptied a bucket, or deleted a large range, and the time and the version that undo it.
 
-use std::cell::RefCell;
-use std::collections::HashSet;
-
 use drey_core::internal::key_uses::UsesKeys;
 use drey_core::internal::{Operation, Reply, Write};
 use drey_core::name::{BucketName, KeyRange};
@@ -12,16 +9,12 @@ use drey_core::printable::printable;
 use drey_core::{Error, Version};
 use drey_io::runtime;
 
-use super::ADMINISTERED;
+use super::{ADMINISTERED, ANONYMOUS};
 use crate::text::moment::format_time;
 use crate::{Backend, Caller};
 
 /// The number of keys from which a delete is large.
 const LARGE_KEYS_MIN: u64 = 1_000;
-
-/// Within this time, a shard writes one line for an identity, a bucket and a kind of delete. The first has the
-/// time to restore to.
-const WINDOW_MS: u64 = 1_000;
 
 /// The time of a write comes from several readings of clocks in whole milliseconds, so it can be this much earlier
 /// than the moment at which it was sent.
@@ -31,11 +24,6 @@ const CLOCK_SKEW_MS: u64 = 100;
 
 /// How much of each end of a range is logged.
 const BOUND_CHARS_MAX: usize = 100;
-
-thread_local! {
-    /// When the window began, and the identity and the action of each of its lines, without a range.
-    static LOGGED: RefCell<(u64, HashSet<(String, String)>)> = RefCell::default();
-}
 
 /// A write that deletes a range. If it is dropped without an outcome, as after its caller has left, it is
 /// logged too: the write may still be applied.
@@ -98,17 +86,6 @@ impl RangeDelete {
             true => format!("empty bucket {bucket}"),
             false => format!("delete {bucket}"),
         };
-        let is_first = LOGGED.try_with(|logged| {
-            let (began_ms, lines) = &mut *logged.borrow_mut();
-            let now_ms = runtime::now().mono_ms;
-            if now_ms >= *began_ms + WINDOW_MS {
-                (*began_ms, *lines) = (now_ms, HashSet::new());
-            }
-            lines.insert((identity.clone(), action.clone()))
-        });
-        if is_first != Ok(true) {
-            return;
-        }
         let [start, end] = [&range.start, &range.end]
             .map(|bound| printable(&bound.as_deref().unwrap_or_default().escape_ascii().to_string(), BOUND_CHARS_MAX));
         if !has_all_keys(range) {
@@ -116,9 +93,8 @@ impl RangeDelete {
         }
         let restore_to = format_time(self.before_ms);
         let version_before = version.map(|version| version.0.saturating_sub(1));
-        // If the node serves everybody, the limits of the log must apply.
         if self.is_anonymous {
-            tracing::info!(target: "audit", identity, %from, action, %keys, %restore_to, version_before, "audit: deleted");
+            tracing::info!(target: ANONYMOUS, identity, %from, action, %keys, %restore_to, version_before, "audit: deleted");
         } else {
             tracing::info!(target: ADMINISTERED, identity, %from, action, %keys, %restore_to, version_before, "audit: deleted");
         }

@@ -9,12 +9,9 @@ use drey_core::internal::{Operation, Reply};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::keyspace::Outcome;
 
-use super::ADMINISTERED;
+use super::{ADMINISTERED, key_lines};
 use crate::access::AccessSettings;
-use crate::live::records::printable_key;
 use crate::{Backend, Call};
-
-const KEYS_PER_LINE: usize = 32;
 
 /// A write in progress. It is logged when this is dropped, so also if its caller leaves.
 pub struct AuditedWrite {
@@ -103,14 +100,8 @@ impl AuditedWrite {
 impl Drop for AuditedWrite {
     fn drop(&mut self) {
         let AuditedWrite { identity, from, bucket, action, .. } = &*self;
-        let bound = |key: &Option<Bytes>| format!("{:?}", printable_key(key.as_deref().unwrap_or_default()));
-        let show = |range: &KeyRange| match range.only_key() {
-            Some(_) => bound(&range.start),
-            None => format!("{}..{}", bound(&range.start), bound(&range.end)),
-        };
         let verb = if self.is_certain { "wrote" } else { "may have written" };
-        for line in self.keys.iter().flat_map(|keys| keys.chunks(KEYS_PER_LINE)) {
-            let keys = line.iter().map(show).collect::<Vec<_>>().join(" ");
+        for keys in self.keys.iter().flat_map(|keys| key_lines(keys)) {
             tracing::info!(target: ADMINISTERED, identity, %from, %bucket, action, keys, "audit: {verb}");
         }
     }

@@ -116,14 +116,24 @@ impl<B: Backend> Call<B> {
         }
     }
 
-    /// Fails if the caller has no permission for this operation.
+    /// Fails if a bucket that the caller's first write would create has a bound quota, which the new bucket would lack.
+    #[doc(hidden)]
+    pub fn may_create(&self, bucket: &BucketName) -> Result<(), Error> {
+        let rules = self.backend.access();
+        self.caller.may_change_quota(&rules, bucket).inspect_err(|error| {
+            audit::denied(&self.caller, &rules, "create_bucket", error);
+        })
+    }
+
+    /// Fails if the caller has no permission for this operation. Otherwise, the audit log gets the keys that it reads.
     pub(crate) fn authorize(&self, operation: &Operation) -> Result<(), Error> {
         let rules = self.backend.access();
-        if rules.is_open() {
-            return Ok(());
+        if !rules.is_open() {
+            self.caller.authorize(&rules, operation).inspect_err(|error| {
+                audit::denied(&self.caller, &rules, label_of(operation), error);
+            })?;
         }
-        self.caller.authorize(&rules, operation).inspect_err(|error| {
-            audit::denied(&self.caller, &rules, label_of(operation), error);
-        })
+        self.audit_reads_of(operation);
+        Ok(())
     }
 }

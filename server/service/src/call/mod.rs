@@ -10,7 +10,8 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drey_core::internal::{Cost, Operation, ReadOp, Reply, Write};
+use drey_core::internal::{Command, Cost, Operation, ReadOp, Reply, Write};
+use drey_core::name::BucketName;
 use drey_core::operation::{self as released, ReadMode};
 use drey_core::{Error, GroupId};
 use drey_io::calls::Ask;
@@ -229,6 +230,17 @@ impl<B: Backend> Call<B> {
         }
     }
 
+    /// Returns the bucket that an operation creates only if it is missing, if a bound quota forbids the caller to create
+    /// it. Many programs begin with such a call, which must succeed for their existing bucket.
+    fn bound_bucket_to_ensure(&self, operation: &Operation) -> Option<BucketName> {
+        let Operation::Write(Command { bucket, write, .. }) = operation else { return None };
+        let ensures = matches!(
+            write,
+            Write::CreateBucket { if_not_exists: true, .. } | Write::CreateWithHistory { if_not_exists: true, .. }
+        );
+        (ensures && self.caller.may_change_quota(&self.backend.access(), bucket).is_err()).then(|| bucket.clone())
+    }
+
     pub(crate) fn accept_invitation(&self, offer: Invitation) -> impl Future<Output = Result<(), Error>> {
         self.has_changed.set(true);
         self.backend.accept_invitation(offer)
@@ -408,6 +420,11 @@ impl<B: Backend> Ask for Call<B> {
     }
 
     async fn request(&self, operation: Operation) -> Result<Reply, Error> {
+        if let Some(bucket) = self.bound_bucket_to_ensure(&operation)
+            && let Ok(bucket) = Box::pin(crate::buckets::describe(self, bucket)).await
+        {
+            return Ok(Reply::Created { bucket, created: false });
+        }
         let action = match &operation {
             Operation::Write(command) if !matches!(command.write, Write::System(_)) => Some(command.to_string()),
             _ => None,

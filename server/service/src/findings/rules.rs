@@ -24,7 +24,7 @@ pub(super) const SLOW_DISK: &str = "slow_disk";
 pub(super) const NO_BACKUP: &str = "no_backup";
 
 /// The most likely causes come first.
-const RULES: [(&str, Rule); 13] = [
+const RULES: [(&str, Rule); 14] = [
     ("little_disk", little_disk),
     (SLOW_DISK, slow_disk),
     ("little_memory", little_memory),
@@ -38,6 +38,7 @@ const RULES: [(&str, Rule); 13] = [
     ("token_ends", token_ends),
     ("late_backup", late_backup),
     (NO_BACKUP, no_backup),
+    ("open_authority", open_authority),
 ];
 
 /// The kinds of findings.
@@ -355,6 +356,17 @@ fn late_backup(Samples { latest, .. }: &Samples) -> Vec<Finding> {
         }
     });
     Vec::from_iter(late)
+}
+
+fn open_authority(Samples { latest, .. }: &Samples) -> Vec<Finding> {
+    let open = latest.trusts_all_server_certificates.then(|| Finding {
+        summary: "every server certificate of the cluster's authority has all rights".to_owned(),
+        evidence: "the members have no cluster secret, and require no admission".to_owned(),
+        next: "start the nodes with --require-admission or --cluster-secret-file".to_owned(),
+        is_notice: true,
+        ..Finding::default()
+    });
+    Vec::from_iter(open)
 }
 
 fn no_backup(Samples { latest, .. }: &Samples) -> Vec<Finding> {

@@ -22,15 +22,21 @@ pub struct Described {
     pub state: BucketState,
     /// Whether the time to live of a key may be a default.
     pub had_default_ttl: bool,
+    /// Whether only an administrator of the cluster can change its maximum size.
+    pub is_quota_bound: bool,
+    /// Whether the caller may not see its numbers of keys and bytes.
+    pub is_size_hidden: bool,
 }
 
 impl Described {
     fn new(call: &Call, count: KeyCount, mut state: BucketState) -> Described {
         // A grant for some keys shows nothing about the size of the others.
-        if call.may(Permission::Read, &state.info.name).is_err() {
+        let is_size_hidden = call.may(Permission::Read, &state.info.name).is_err();
+        if is_size_hidden {
             state.history.iter_mut().for_each(|history| history.bytes = 0);
         }
-        Described { count, had_default_ttl: had_default_ttl(call, &state), state }
+        let is_quota_bound = call.backend().access().identities().is_quota_bound(state.info.name.as_str());
+        Described { count, had_default_ttl: had_default_ttl(call, &state), is_quota_bound, is_size_hidden, state }
     }
 
     /// Describes a bucket after its creation. The write has succeeded, so this must not fail.

@@ -17,9 +17,10 @@ use super::{Keyspace, wrong_outcome};
 impl Keyspace<'_> {
     /// Returns the keys that the caller may write, if it has no grant for all.
     pub(super) fn writable_keys(self) -> Option<KeySet> {
-        let rights = self.call.restrictions(self.name)?;
-        let has_all = self.call.privileges()?.may(Permission::Write, self.name.as_str());
-        (!has_all).then(|| rights.write.clone())
+        if self.call.privileges()?.may(Permission::Write, self.name.as_str()) {
+            return None;
+        }
+        Some(self.call.restrictions(self.name).map(|rights| rights.write.clone()).unwrap_or_default())
     }
 
     pub(super) async fn check_leases_of(self, transaction: &Transaction) -> Result<(), Error> {
@@ -51,9 +52,11 @@ impl Keyspace<'_> {
             while keys_from.is_some() {
                 let read = requests::Lease { id, keys_from };
                 let LeaseReply { keys, next, .. } = Keyspace { call: &part, ..self }.read(Linearizable, read).await?;
-                part.require_or(Permission::Write, self.name, "lease", |it| {
-                    keys.iter().all(|key| it.write.contains(key))
-                })?;
+                if !keys.is_empty() {
+                    part.require_or(Permission::Write, self.name, "lease", |it| {
+                        keys.iter().all(|key| it.write.contains(key))
+                    })?;
+                }
                 keys_from = next;
             }
         }

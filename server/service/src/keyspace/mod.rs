@@ -1,11 +1,13 @@
 //! The calls on [keyspaces](drey_core::operation::keyspace), which etcd's clients use.
 
 pub(crate) mod consul;
+mod homes;
 mod leases;
 mod pages;
 pub(crate) mod parts;
 mod watch;
 
+use drey_core::internal::access::{ETCD_BUCKET, Privileges};
 use drey_core::internal::small_limits;
 use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
 use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
@@ -30,7 +32,7 @@ pub use watch::{Batch, Watcher};
 const RESULT_BYTES: usize = 32;
 
 /// The keyspace of callers that have none of their own.
-pub const DEFAULT_NAME: &str = "etcd";
+pub const DEFAULT_NAME: &str = ETCD_BUCKET;
 
 /// The keyspace of a call.
 #[derive(Clone, Copy)]
@@ -53,23 +55,16 @@ pub struct Description {
     pub import: Option<ImportState>,
 }
 
-/// Returns the keyspace of a caller that names none: the first bucket that its grants name without a
-/// wildcard, unless they also name the default.
+/// Returns the keyspace of a caller that names none, which is the home of its identity.
 pub fn own_name(call: &Call) -> Result<BucketName, Error> {
-    let privileges = call.privileges();
-    BucketName::new(name_among(privileges.iter().flat_map(|it| it.named_buckets())).to_owned())
+    BucketName::new(call.privileges().as_deref().map_or(DEFAULT_NAME, Privileges::etcd_bucket).to_owned())
 }
 
-/// Returns the [own keyspace](own_name) of an identity whose grants name these buckets.
-#[doc(hidden)]
-pub fn name_among<'a>(names: impl Iterator<Item = &'a str>) -> &'a str {
-    names.min_by_key(|name| *name != DEFAULT_NAME).unwrap_or(DEFAULT_NAME)
-}
-
-/// Like [`name_among`], for grants of whole buckets.
+/// Returns the keyspace that these grants of a new identity imply.
 #[doc(hidden)]
 pub fn name_for(grants: &[drey_core::system::Grant]) -> &str {
-    name_among(grants.iter().map(|grant| grant.buckets.as_str()).filter(|name| !name.ends_with('*')))
+    let names = grants.iter().map(|grant| grant.buckets.as_str()).filter(|name| !name.ends_with('*'));
+    names.min_by_key(|name| *name != DEFAULT_NAME).unwrap_or(DEFAULT_NAME)
 }
 
 fn outcome(reply: Reply) -> Result<(Header, Outcome), Error> {
@@ -195,6 +190,7 @@ impl Keyspace<'_> {
     /// A caller that may write to its own keyspace may also create it.
     async fn create(self) -> Result<(), Error> {
         buckets::unreserved(self.name.clone())?;
+        self.call.may_create(self.name)?;
         let create = self.write_operation(KeyspaceWrite::Create { created_ms: runtime::now().wall_ms })?;
         match own_name(self.call).as_ref() == Ok(self.name) {
             true => self.call.backend().request(ClientId::default(), create, self.call.left_ms()).await.map(drop),

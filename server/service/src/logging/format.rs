@@ -57,16 +57,18 @@ where
         match self.format {
             LogFormat::Text if self.is_routine_of_start(event) => Ok(()),
             LogFormat::Text => self.text.format_event(context, writer, event),
-            LogFormat::Json => {
-                let metadata = event.metadata();
-                let line = object(*metadata.level(), |fields| {
-                    event.record(fields);
-                    fields.text("target", metadata.target());
-                });
-                writeln!(writer, "{}", line?)
-            }
+            LogFormat::Json => writeln!(writer, "{}", json_of(event)?),
         }
     }
+}
+
+/// Formats an event as a JSON object.
+pub(super) fn json_of(event: &Event<'_>) -> Result<String, fmt::Error> {
+    let metadata = event.metadata();
+    object(*metadata.level(), |fields| {
+        event.record(fields);
+        fields.text("target", metadata.target());
+    })
 }
 
 /// Formats a message that is not a tracing event, with a newline at its end.

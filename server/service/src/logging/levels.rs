@@ -6,6 +6,8 @@ use drey_core::internal::sorted::IndirectSort;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
+use super::audit_file;
+
 const FORMS: &str = "write error, warn, info, debug, trace or off, or levels of parts such as info,drey_io=debug";
 
 /// The prefix of the names of drey's own crates.
@@ -55,7 +57,9 @@ impl Levels {
                     Some((format!("{moved}{rest}"), level))
                 })
             });
-        self.0.clone().with_targets(moved).with_targets(self.0.iter())
+        let filter = self.0.clone().with_targets(moved).with_targets(self.0.iter());
+        // The levels are for the node's log, and must not thin out the audit log's own file.
+        if audit_file::is_open() { filter.with_target("audit", LevelFilter::INFO) } else { filter }
     }
 }
 

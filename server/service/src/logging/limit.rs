@@ -137,7 +137,7 @@ pub(super) struct LimitLayer(pub(super) Arc<CauseLimit>);
 
 impl<S: Subscriber> Layer<S> for LimitLayer {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
-        matches!(event.metadata().target(), REPORT_TARGET | ADMINISTERED)
+        matches!(event.metadata().target(), REPORT_TARGET | ADMINISTERED | "audit")
             || self.0.admits(event.metadata().name(), Instant::now(), || message(event))
     }
 }

@@ -13,8 +13,10 @@
 //! `drey node` shows the use of both bounds, as `log_lines` and `log_queue`.
 //!
 //! - [`mod@format`] formats lines as text or as JSON;
-//! - [`levels`] decides which events are logged.
+//! - [`levels`] decides which events are logged;
+//! - [`audit_file`] gives the audit log a file of its own.
 
+pub(crate) mod audit_file;
 mod format;
 mod levels;
 mod limit;
@@ -40,10 +42,12 @@ use tracing_subscriber::util::SubscriberInitExt;
 pub use format::LogFormat;
 pub use levels::Levels;
 
+use audit_file::AuditLayer;
 use format::EventFormat;
 use limit::{CauseLimit, LimitLayer};
 use queue::LineQueue;
 
+use crate::audit;
 use crate::live::LineLayer;
 use drey_core::printable::Escaped;
 
@@ -68,7 +72,10 @@ struct Log {
 pub fn start(levels: Levels, format: LogFormat, lines_max: u64) -> std::io::Result<()> {
     let limit = Arc::new(CauseLimit::new(lines_max));
     let reports = Arc::clone(&limit);
-    let queue = LineQueue::start(std::io::stderr(), move || reports.report())?;
+    let queue = LineQueue::start(std::io::stderr(), move || {
+        reports.report();
+        audit::report_repeats(false);
+    })?;
     let started = (!levels.filter().would_enable("drey_io::shard", &Level::DEBUG)).then(Instant::now);
     let (levels, handle) = reload::Layer::new(levels.filter());
     // `reload` fails if the embedding program's subscriber is in use.
@@ -88,9 +95,14 @@ pub fn start(levels: Levels, format: LogFormat, lines_max: u64) -> std::io::Resu
         .event_format(EventFormat { format, text: Format::default().with_target(false), started })
         .finish();
     // This fails if the embedding program has set a subscriber already. Then that one stays in use.
-    let _ = subscriber.with(LineLayer).with(LimitLayer(limit)).with(levels).try_init();
+    let _ = subscriber.with(LineLayer).with(LimitLayer(limit)).with(AuditLayer).with(levels).try_init();
     std::panic::set_hook(Box::new(log_panic));
     Ok(())
+}
+
+/// Returns whether the process has this log.
+pub(crate) fn is_started() -> bool {
+    LOG.get().is_some()
 }
 
 /// Changes the log levels, and the limit of lines per minute and cause.
@@ -147,11 +159,15 @@ pub fn announce(line: &str) {
 pub fn flush() {
     if let Some(log) = LOG.get() {
         log.limit.report_now();
+        audit::report_repeats(true);
+        audit_file::flush();
         log.queue.flush(FLUSH_WITHIN);
     }
 }
 
 /// Returns the limits of the log and their use, for the status of the node.
 pub fn limits() -> Vec<LimitStatus> {
-    LOG.get().map_or_else(Vec::new, |log| vec![log.limit.status(), log.queue.status()])
+    LOG.get().map_or_else(Vec::new, |log| {
+        [log.limit.status(), log.queue.status()].into_iter().chain(audit_file::status()).collect()
+    })
 }

@@ -25,6 +25,7 @@ const FLUSH_RETRY: Duration = Duration::from_millis(5);
 pub(super) struct LineQueue {
     sender: SyncSender<Item>,
     counts: Arc<Counts>,
+    lines_max: usize,
 }
 
 #[derive(Default)]
@@ -45,11 +46,24 @@ impl LineQueue {
         stream: impl Write + Send + 'static,
         report: impl Fn() + Send + 'static,
     ) -> io::Result<LineQueue> {
-        let (sender, items) = mpsc::sync_channel(LINES_WAITING_MAX);
+        let report_loss =
+            |lines| tracing::warn!(lines, "log lines were lost: the log was written too slowly, or failed");
+        LineQueue::start_with(stream, LINES_WAITING_MAX, report, report_loss)
+    }
+
+    /// Like [`LineQueue::start`], with room for `lines_max` lines. The thread calls `report_loss` with the number of
+    /// lost lines once it can write again.
+    pub(super) fn start_with(
+        stream: impl Write + Send + 'static,
+        lines_max: usize,
+        report: impl Fn() + Send + 'static,
+        report_loss: fn(u64),
+    ) -> io::Result<LineQueue> {
+        let (sender, items) = mpsc::sync_channel(lines_max);
         let counts = Arc::<Counts>::default();
-        let writer = Writer { stream, counts: Arc::clone(&counts), lost_reported: 0 };
+        let writer = Writer { stream, counts: Arc::clone(&counts), lost_reported: 0, report_loss };
         thread::Builder::new().name("drey-log".to_owned()).spawn(move || writer.run(&items, report))?;
-        Ok(LineQueue { sender, counts })
+        Ok(LineQueue { sender, counts, lines_max })
     }
 
     /// Queues a line, or counts it as lost if the queue is full. Never blocks.
@@ -83,7 +97,7 @@ impl LineQueue {
         LimitStatus {
             name: "log_queue",
             used: self.counts.waiting.load(Ordering::Relaxed),
-            max: LINES_WAITING_MAX as u64,
+            max: self.lines_max as u64,
             refused: self.counts.lost.load(Ordering::Relaxed),
         }
     }
@@ -106,6 +120,7 @@ struct Writer<W> {
     stream: W,
     counts: Arc<Counts>,
     lost_reported: u64,
+    report_loss: fn(u64),
 }
 
 impl<W: Write> Writer<W> {
@@ -135,7 +150,7 @@ impl<W: Write> Writer<W> {
         let lost = self.counts.lost.load(Ordering::Relaxed);
         if lost > self.lost_reported {
             let lines = lost - std::mem::replace(&mut self.lost_reported, lost);
-            tracing::warn!(lines, "log lines were lost: the log was written too slowly, or failed");
+            (self.report_loss)(lines);
         }
     }
 }

@@ -43,9 +43,12 @@ pub struct ImportArgs {
     /// End the import into the bucket that is named in place of the source; its keys stay
     #[arg(long, conflicts_with_all = ["bucket", "dry_run", "resume", "follow", "once", "finish"], help_heading = FOLLOWING)]
     pub(super) abort: bool,
-    /// Copy the users and roles instead of the keys
+    /// Copy the users and roles instead of the keys; it also reads an ACL file of Redis
     #[arg(long, conflicts_with_all = ["dry_run", "resume", "follow", "once", "finish", "abort"], help_heading = FOLLOWING)]
     pub(super) users: bool,
+    /// With --users, make the bucket their home; for users of Redis, it becomes database 0
+    #[arg(long, requires_all = ["users", "bucket"], help_heading = FOLLOWING)]
+    pub(super) as_home: bool,
     #[command(flatten)]
     pub(super) source: SourceArgs,
 }

@@ -1,4 +1,5 @@
-//! `drey import --users`: copies the users and roles of a running Redis or etcd. It never changes or widens one.
+//! `drey import --users`: copies the users and roles of a running Redis or etcd, or of an ACL file. It never changes or
+//! widens one.
 
 use drey_client::Code;
 use drey_client::proto::{ImportUserRequest, Role, SetRoleRequest};
@@ -29,13 +30,16 @@ struct Report {
 }
 
 pub(super) async fn import(context: &mut Context, args: &ImportArgs) -> Result<(), Failure> {
-    let found = if let Some(url) = etcd::url(&args.source) {
+    let mut found = if let Some(url) = etcd::url(&args.source) {
         etcd::users::read(context, &args.source, url).await?
+    } else if let Some(url) = RedisUrl::parse(&args.source, context.client.timeout())? {
+        redis::users::read(&args.source, &url)?
     } else {
-        let url = RedisUrl::parse(&args.source, context.client.timeout())?;
-        let usage = || Failure::usage(WHAT, "--users is for redis:// and etcd://", "drey import --help");
-        redis::users::read(&args.source, &url.ok_or_else(usage)?)?
+        redis::users::read_file(&args.source, &args.source.file)?
     };
+    if args.as_home {
+        found.users.iter_mut().for_each(|user| user.home.clone_from(&args.source.bucket));
+    }
     let report = store(context, found)
         .await
         .map_err(|error| Failure::of_call(WHAT, &error, |code| context.suggest_for(code)))?;

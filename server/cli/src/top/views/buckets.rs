@@ -4,6 +4,7 @@ use drey_client::proto::Bucket;
 use drey_service::text::duration::format as format_duration;
 use drey_service::text::numbers::{format_bytes, format_count};
 
+use crate::buckets::measured;
 use crate::output::printable;
 use crate::top::table::{Cell, Column, Row, Table};
 use crate::top::theme::QUIET;
@@ -24,13 +25,12 @@ pub(super) fn table(buckets: &Option<Vec<Bucket>>) -> Table {
             Some(text) => Cell::number(text, number.unwrap_or_default() as f64),
             None => Cell::number("–", -1.0).style(QUIET),
         };
-        let over = if bucket.is_lower_bound { "over " } else { "" };
         Row::new(
             bucket.name.clone(),
             vec![
                 Cell::text(&bucket.name),
-                Cell::number(format!("{over}{}", format_count(bucket.keys_estimate)), bucket.keys_estimate as f64),
-                Cell::number(format!("{over}{}", format_bytes(bucket.bytes_estimate)), bucket.bytes_estimate as f64),
+                Cell::number(measured(bucket, "", format_count(bucket.keys_estimate)), bucket.keys_estimate as f64),
+                Cell::number(measured(bucket, "", format_bytes(bucket.bytes_estimate)), bucket.bytes_estimate as f64),
                 or_none(bucket.max_bytes.map(format_bytes), bucket.max_bytes),
                 or_none(bucket.default_ttl_ms.map(format_duration), bucket.default_ttl_ms),
                 Cell::number(bucket.group.to_string(), bucket.group.into()),

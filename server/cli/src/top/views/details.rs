@@ -8,6 +8,7 @@ use ratatui_core::style::Style;
 use ratatui_core::text::{Line, Span};
 
 use super::{Subject, events, groups, nodes};
+use crate::buckets::measured;
 use crate::live::cluster::Cluster;
 use crate::live::{call_text, formats};
 use crate::top::app::App;
@@ -168,10 +169,9 @@ fn bucket(app: &App, name: &str) -> Vec<Line<'static>> {
     let expires = bucket
         .default_ttl_ms
         .map(|ttl_ms| format!("after {}, unless they are written with another time", format_duration(ttl_ms)));
-    let about = if bucket.is_lower_bound { "over" } else { "about" };
     vec![
-        fact("keys", format!("{about} {}", format_count(bucket.keys_estimate))),
-        fact("size", format!("{about} {}", format_bytes(bucket.bytes_estimate))),
+        fact("keys", measured(bucket, "about ", format_count(bucket.keys_estimate))),
+        fact("size", measured(bucket, "about ", format_bytes(bucket.bytes_estimate))),
         fact("limit", bucket.max_bytes.map_or("none".to_owned(), format_bytes)),
         fact("keys expire", expires.unwrap_or_else(|| "only if they are written with a time to live".to_owned())),
         fact("group", format!("{}, led by {}", bucket.group, leader.as_deref().unwrap_or("nobody"))),

@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use bytes::Bytes;
 use drey_core::Error;
+use drey_core::name::BucketName;
 use drey_service::internal::programs::Denial;
 use drey_service::{Backend, Call};
 
@@ -15,6 +16,7 @@ use crate::access;
 use crate::commands::{Action, Invocation, REDIS_VERSION, integer, invocation, is};
 use crate::connection::acl;
 use crate::connection::clients::checked_name;
+use crate::databases::first_of;
 use crate::failover::Mode;
 use crate::node_state::NodeState;
 use crate::refusal::{Refusal, repeat};
@@ -59,6 +61,30 @@ impl Session {
                 Ok(false)
             }
         }
+    }
+
+    /// Returns the database 0 of the client's identity, if a login or an administrator has changed it.
+    pub(super) fn new_first_database(&mut self, call: &Call) -> Option<BucketName> {
+        let privileges = call.privileges();
+        self.had_identity |= privileges.is_some();
+        let home = privileges.as_ref().and_then(|privileges| privileges.user.redis_home());
+        let is_unchanged = match home {
+            Some(home) => home == self.first_database.as_str(),
+            None => self.first_database == BucketName::DEFAULT,
+        };
+        (!is_unchanged).then(|| first_of(call))
+    }
+
+    /// Gives the number 0 another bucket. A client that has selected that number moves with it.
+    pub(super) async fn move_first_database(&mut self, call: &Call, first: BucketName) -> Result<(), Error> {
+        let former = std::mem::replace(&mut self.first_database, first.clone());
+        if self.bucket == former {
+            if let Some(tracking) = &mut self.tracking {
+                tracking.select(call, &first).await?;
+            }
+            self.select_bucket(first);
+        }
+        Ok(())
     }
 
     /// Returns the requests before the first one that the client's ACL denies. Fails if there are none.

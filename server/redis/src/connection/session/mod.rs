@@ -34,7 +34,7 @@ use crate::connection::topology::{self, cluster, sentinel};
 use crate::connection::tracking::Tracking;
 use crate::connection::transaction::{Transaction, Watched};
 use crate::connection::{info, keyspace, moves};
-use crate::databases::{DATABASES, bucket_named, bucket_of_number, is_numbered};
+use crate::databases::{all_after, bucket_named, database_of, is_numbered};
 use crate::extension::ask_all;
 use crate::failover::{self, Mode};
 use crate::hub::Space;
@@ -63,6 +63,10 @@ pub(crate) struct Session {
     /// Whether the client must be disconnected after its last reply.
     pub has_ended: bool,
     bucket: BucketName,
+    /// The bucket that the number 0 selects for its identity.
+    first_database: BucketName,
+    /// Whether an identity has sent its last command.
+    had_identity: bool,
     transaction: Option<Transaction>,
     watched: Watched,
     /// Some if the client has subscribed to notifications.
@@ -92,6 +96,8 @@ impl Session {
             protocol: Protocol::default(),
             has_ended: false,
             bucket: BucketName::DEFAULT,
+            first_database: BucketName::DEFAULT,
+            had_identity: false,
             transaction: None,
             watched: Watched::default(),
             subscriptions: None,
@@ -160,6 +166,11 @@ impl Session {
     async fn run_some(&mut self, call: &Call, requests: &[&[Bytes]], connection: &Connection) -> usize {
         let is_guest = match self.admit(call, requests[0]) {
             Ok(is_guest) => is_guest,
+            // As in Redis, the connection ends without a reply. Clients log in again only on a new one.
+            Err(Error::Unauthenticated(_)) if self.had_identity || call.caller().has_token() => {
+                self.has_ended = true;
+                return requests.len();
+            }
             Err(error) => {
                 // The node may be ready for the next command, which the client has sent already.
                 let is_relied_on = self.transaction.is_some() || RELIED_ON.iter().any(|name| is(&requests[0][0], name));
@@ -169,6 +180,13 @@ impl Session {
                 return 1;
             }
         };
+        if !is_guest
+            && let Some(first) = self.new_first_database(call)
+            && Box::pin(self.move_first_database(call, first)).await.is_err()
+        {
+            self.has_ended = true;
+            return requests.len();
+        }
         let requests = match self.permitted(call, requests) {
             Ok(requests) => requests,
             Err(refusal) => {
@@ -354,6 +372,8 @@ impl Session {
         self.tracking = None;
         self.monitor = None;
         self.replies = Replies::All;
+        self.first_database = BucketName::DEFAULT;
+        self.had_identity = false;
         self.select_bucket(BucketName::DEFAULT);
         self.registration.change(|client| {
             client.name.clear();
@@ -363,7 +383,11 @@ impl Session {
     }
 
     fn select_bucket(&mut self, bucket: BucketName) {
-        self.registration.change(|client| client.bucket = bucket.clone());
+        let database = database_of(&bucket, &self.first_database);
+        self.registration.change(|client| {
+            client.bucket = bucket.clone();
+            client.database = database;
+        });
         self.bucket = bucket;
     }
 
@@ -458,7 +482,7 @@ impl Session {
             }
             "FLUSHDB" => keyspace::flush(call, &self.bucket).await,
             "FLUSHALL" => {
-                let numbered = (0..DATABASES).map(bucket_of_number).filter(|bucket| *bucket != self.bucket);
+                let numbered = all_after(&self.first_database).into_iter().filter(|bucket| *bucket != self.bucket);
                 // A denial halfway would leave some buckets empty.
                 for bucket in numbered.clone().chain([self.bucket.clone()]) {
                     call.require(Permission::Write, &bucket, "flushall")?;
@@ -477,7 +501,11 @@ impl Session {
     }
 
     async fn select(&mut self, call: &Call, name: &Bytes) -> Result<Value, Refusal> {
-        let bucket = bucket_named(name)?;
+        let bucket = bucket_named(name, &self.first_database)?;
+        let is_at_home = self.first_database != BucketName::DEFAULT;
+        if is_at_home && is_numbered(&bucket) && call.privileges().is_some_and(|it| !it.uses(bucket.as_str())) {
+            return Err(Refusal::new("ERR DB index is out of range: a user with its own home has only the database 0"));
+        }
         // Read any key to find out whether the bucket exists. Other errors are left to the commands
         // that follow. This node may not know a new bucket yet, so the leader is asked before a
         // bucket counts as missing.

@@ -50,8 +50,8 @@ impl Kind {
 }
 
 impl Subscription {
-    /// Returns the changes that this subscription needs.
-    pub(super) fn sources(&self) -> Result<Vec<Source>, Refusal> {
+    /// Returns the changes that this subscription needs, for a client with this database 0.
+    pub(super) fn sources(&self, first: &BucketName) -> Result<Vec<Source>, Refusal> {
         if self.space() == Space::Sharded {
             return Ok(Vec::new());
         }
@@ -68,7 +68,7 @@ impl Subscription {
             }
             let is_put = |event: &str| self.matches(&(Kind::Keyevent.prefix(&database) + event).into());
             sources.push(Source {
-                bucket: bucket_named(&Bytes::copy_from_slice(database.as_bytes()))?,
+                bucket: bucket_named(&Bytes::copy_from_slice(database.as_bytes()), first)?,
                 topic: match (has_keys, has_events) {
                     (true, true) => Topic::ALL,
                     (true, false) => self.keys(&database)?,
@@ -125,7 +125,7 @@ mod tests {
     /// Returns the databases of a subscription, with the topic and whether previous values
     /// are needed, which must be the same for all.
     fn sources(subscription: Subscription) -> (String, Topic, bool) {
-        let sources = subscription.sources().unwrap();
+        let sources = subscription.sources(&BucketName::DEFAULT).unwrap();
         let databases: Vec<_> = sources.iter().map(|source| source.database.as_str()).collect();
         let Source { topic, with_previous, .. } = &sources[0];
         assert!(sources.iter().all(|source| source.topic == *topic && source.with_previous == *with_previous));
@@ -158,11 +158,11 @@ mod tests {
     #[test]
     fn other_channels_need_no_changes() {
         for name in ["news", "__keyspace@0__", "__keyspace@0:a", "__other@0__:a", ""] {
-            assert_eq!(Subscription::Channel(name.into()).sources(), Ok(Vec::new()), "{name}");
+            assert_eq!(Subscription::Channel(name.into()).sources(&BucketName::DEFAULT), Ok(Vec::new()), "{name}");
         }
         for name in ["news.*", "__keyspace@user*__:a", ""] {
-            assert_eq!(pattern(name).sources(), Ok(Vec::new()), "{name}");
+            assert_eq!(pattern(name).sources(&BucketName::DEFAULT), Ok(Vec::new()), "{name}");
         }
-        assert!(Subscription::Channel("__keyspace@16__:a".into()).sources().is_err());
+        assert!(Subscription::Channel("__keyspace@16__:a".into()).sources(&BucketName::DEFAULT).is_err());
     }
 }

@@ -193,6 +193,7 @@ impl Subscriptions {
     /// Adds subscriptions to the watches. Fails and changes nothing if one is not possible.
     async fn subscribe(&mut self, call: &Call, bucket: &BucketName, names: &[Subscription]) -> Result<(), Refusal> {
         let new: SortedSet<_> = names.iter().filter(|name| !self.subscriber.has(name)).collect();
+        let first = crate::databases::first_of(call);
         let mut starts = SortedMap::new();
         let mut interests = Vec::with_capacity(new.len());
         let mut slice = TimeSlice::begin();
@@ -200,7 +201,7 @@ impl Subscriptions {
         for subscription in new {
             slice.yield_if_used().await;
             let (before, mut denied) = (interests.len(), None);
-            let sources = subscription.sources()?;
+            let sources = subscription.sources(&first)?;
             // Clients cannot publish notifications. `*` and the like get both kinds of messages.
             let gets_messages = sources.is_empty() || !subscription.name().starts_with(b"__key");
             let entry = entry_of(call, subscription, &sources, gets_messages)?;

@@ -29,7 +29,9 @@ export function showBuckets(main, signal) {
 
 function table(buckets) {
   if (!buckets.length) return h("p", { class: "empty" }, "There is no bucket that you may read.");
-  const row = ({ name, keys_estimate, bytes_estimate, is_lower_bound, default_ttl_ms, max_bytes, importing }) =>
+  const measured = ({ is_size_hidden, is_lower_bound }, text) =>
+    is_size_hidden ? "hidden" : `${is_lower_bound ? "over " : ""}${text}`;
+  const row = ({ name, keys_estimate, bytes_estimate, default_ttl_ms, max_bytes, importing, ...bucket }) =>
     h(
       "tr",
       { "data-key": name },
@@ -39,12 +41,11 @@ function table(buckets) {
         h("a", { class: "name", href: `#/data/${name}` }, name),
         importing && h("span", { class: "note" }, ` importing from ${importing.source}`),
       ),
-      h("td", { class: "number" }, is_lower_bound && "over ", counted(keys_estimate, "key")),
+      h("td", { class: "number" }, measured(bucket, counted(keys_estimate, "key"))),
       h(
         "td",
         { class: "number" },
-        is_lower_bound && "over ",
-        bytes(bytes_estimate),
+        measured(bucket, bytes(bytes_estimate)),
         max_bytes && h("span", { class: "note" }, ` of ${bytes(max_bytes)}`),
       ),
       h("td", { class: "number optional" }, default_ttl_ms ? duration(default_ttl_ms) : "none"),

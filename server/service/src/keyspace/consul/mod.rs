@@ -6,6 +6,7 @@ mod sessions;
 
 use std::time::Duration;
 
+use drey_core::internal::access::{CONSUL_BUCKET, Privileges};
 use drey_core::internal::{Command, Operation, Write, small_limits};
 use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, KeyRange};
@@ -25,7 +26,7 @@ pub use indexes::ReplyHash;
 pub use sessions::{SessionList, session_uuid};
 
 /// The bucket of callers that have none of their own.
-pub const DEFAULT_BUCKET: &str = "consul";
+pub const DEFAULT_BUCKET: &str = CONSUL_BUCKET;
 /// The default of `--consul-datacenter`, which is Consul's.
 pub const DEFAULT_DATACENTER: &str = "dc1";
 
@@ -51,10 +52,9 @@ pub fn datacenter(call: &Call) -> &str {
     call.client().budgets().datacenter.get().map_or(DEFAULT_DATACENTER, String::as_str)
 }
 
-/// Returns the bucket of a caller that names none, by the rule of [`super::own_name`].
+/// Returns the bucket of a caller that names none, which is the home of its identity.
 pub fn own_bucket(call: &Call) -> Result<BucketName, Error> {
-    let privileges = call.privileges();
-    match privileges.iter().flat_map(|it| it.named_buckets()).min_by_key(|name| *name != DEFAULT_BUCKET) {
+    match call.privileges().as_deref().map(Privileges::consul_bucket) {
         None | Some(DEFAULT_BUCKET) => BucketName::new(DEFAULT_BUCKET),
         Some(name) => BucketName::new(name.to_owned()),
     }
@@ -70,7 +70,11 @@ impl<'a> ConsulKeyspace<'a> {
     pub async fn open(call: &'a Call, name: &'a BucketName) -> Result<ConsulKeyspace<'a>, Error> {
         for _ in 0..FORMAT_CHECKS {
             if ConsulKeyspace::is_supported(call) {
-                return Ok(ConsulKeyspace(Keyspace { call, name }));
+                let keyspace = Keyspace { call, name };
+                if keyspace.may_be_new_home() {
+                    Box::pin(keyspace.open_home_with(first_writes(call))).await?;
+                }
+                return Ok(ConsulKeyspace(keyspace));
             }
             Box::pin(runtime::sleep(FORMAT_CHECK_INTERVAL)).await;
         }
@@ -176,17 +180,23 @@ impl<'a> ConsulKeyspace<'a> {
         if own_bucket(call).as_ref() != Ok(name) {
             call.require(Permission::Admin, name, "create_bucket")?;
         }
-        let created_ms = runtime::now().wall_ms;
-        let create = if call.backend().access().format() >= corrections::CONSUL_HISTORY_YIELDS {
-            Write::Keyspace(KeyspaceWrite::CreateYielding { created_ms, keep_ms: HISTORY_MS })
-        } else {
-            let keep_ms = HISTORY_MS;
-            Write::CreateWithHistory { default_ttl_ms: None, max_bytes: None, if_not_exists: true, created_ms, keep_ms }
-        };
-        for write in [Write::SkipVersions { last: SKIPPED_VERSIONS }, create] {
+        call.may_create(name)?;
+        for write in first_writes(call) {
             let operation = Operation::Write(Command { bucket: name.clone(), id: None, write });
             call.backend().request(ClientId::default(), operation, call.left_ms()).await?;
         }
         Ok(())
     }
+}
+
+/// Returns the writes that prepare a bucket for Consul's API.
+fn first_writes(call: &Call) -> [Write; 2] {
+    let created_ms = runtime::now().wall_ms;
+    let keep_ms = HISTORY_MS;
+    let create = if call.backend().access().format() >= corrections::CONSUL_HISTORY_YIELDS {
+        Write::Keyspace(KeyspaceWrite::CreateYielding { created_ms, keep_ms })
+    } else {
+        Write::CreateWithHistory { default_ttl_ms: None, max_bytes: None, if_not_exists: true, created_ms, keep_ms }
+    };
+    [Write::SkipVersions { last: SKIPPED_VERSIONS }, create]
 }

@@ -79,6 +79,22 @@ pub(super) fn cluster() -> Vec<Input> {
         .refused("grant"),
         raw("drey.v1.Cluster/ListRoles", "unknown fields", ALL, |_| vec![empty_elements(1)]).refused("other fields"),
         call("Cluster/DeleteRole", "an endless name", |_| DeleteRoleRequest { name: endless() }),
+        call("Cluster/SetIssuer", "an endless URL", |_| SetIssuerRequest {
+            name: "idp".into(),
+            create: true,
+            url: Some(endless()),
+            ..Default::default()
+        })
+        .refused("a URL"),
+        call("Cluster/SetIssuer", "many claims", move |_| SetIssuerRequest {
+            name: "idp".into(),
+            disallow: grants(),
+            ..Default::default()
+        })
+        .refused("claims"),
+        raw("drey.v1.Cluster/ListIssuers", "unknown fields", ALL, |_| vec![empty_elements(1)]).refused("other fields"),
+        call("Cluster/DeleteIssuer", "an endless name", |_| DeleteIssuerRequest { name: endless() }),
+        call("Cluster/Admit", "an endless name", |_| AdmitRequest { name: endless(), undo: false }).refused("too long"),
         raw("drey.v1.Cluster/ReloadConfig", "unknown fields", ALL, |_| vec![empty_elements(1)]).refused("other fields"),
         call("Cluster/Backup", "one bucket again and again", |target| BackupRequest {
             buckets: vec![target.bucket.clone(); BATCH_OPS_MAX],

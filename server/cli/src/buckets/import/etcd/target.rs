@@ -5,9 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use drey_client::proto::import_request::{Key, Lease, Step};
 use drey_client::proto::{ImportRequest, ImportResponse};
 use drey_client::{Bucket, Error};
-use drey_core::internal::access::KeyGrant;
 use drey_etcd_api::KeyValue;
-use drey_service::keyspace::{DEFAULT_NAME, name_among};
+use drey_service::keyspace::DEFAULT_NAME;
 use serde_json::json;
 
 use crate::buckets::import::visibility::{Placement, Store};
@@ -127,8 +126,7 @@ impl Target {
                 .line(&format!("  note: `{identity}` uses the keyspace `{keyspace}`, and will not see these keys"))?;
         }
         if bucket != DEFAULT_NAME {
-            output
-                .line(&format!("  note: a program finds these keys if its token's first grant is `{bucket}:write`"))?;
+            output.line(&format!("  note: a program finds these keys if the home of its identity is `{bucket}`"))?;
         }
         Ok(output.line(&format!("  programs find it at the endpoints {}", endpoints.join(",")))?)
     }
@@ -137,12 +135,10 @@ impl Target {
 /// Returns the identities with grants whose own keyspace is another one. Only an administrator sees them.
 async fn identities_elsewhere(context: &Context, bucket: &str) -> BTreeMap<String, String> {
     let tokens = context.client.list_tokens().await.unwrap_or_default();
-    let keyspaces = tokens.iter().filter(|token| !token.grants.is_empty()).map(|token| {
-        let grants: Vec<_> = token.grants.iter().filter_map(|grant| grant.parse().ok()).collect();
-        (
-            printable(token.name.as_bytes()),
-            printable(name_among(grants.iter().filter_map(|grant: &KeyGrant| grant.buckets.only_name())).as_bytes()),
-        )
+    let with_grants = tokens.iter().filter(|token| !token.grants.is_empty() || !token.roles.is_empty());
+    let keyspaces = with_grants.map(|token| {
+        let keyspace = token.home.as_ref().map_or(DEFAULT_NAME, |home| &home.etcd);
+        (printable(token.name.as_bytes()), printable(keyspace.as_bytes()))
     });
     keyspaces.filter(|(_, keyspace)| keyspace != bucket).collect()
 }

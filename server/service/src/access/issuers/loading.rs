@@ -1,0 +1,117 @@
+//! Loads the keys of an issuer from the place that an administrator has named. No token has a say in that.
+
+use std::error::Error as _;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::Duration;
+
+use drey_core::internal::access::{Issuer, KeySource};
+use drey_core::printable::printable;
+use drey_tls::CertificateFiles;
+use drey_tls::internal::{ForeignTls, OptionNames};
+use reqwest::{Client, Url, redirect};
+use serde_json::Value;
+
+use super::key_set;
+
+const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+/// The time limit of each of the two requests. Both fit into the default timeout of the call that creates an issuer.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
+const SHOWN_CHARS_MAX: usize = 600;
+const OPTIONS: OptionNames = OptionNames { ca: "--ca-file", server_name: "--keys-url", fingerprint: "--keys-file" };
+
+/// Returns the address or the path from which the keys of an issuer are loaded.
+pub(super) fn place_of(issuer: &Issuer) -> String {
+    match &issuer.source {
+        KeySource::File(path) | KeySource::Web { url: Some(path), .. } => path.clone(),
+        KeySource::Web { url: None, .. } => {
+            format!("{}/.well-known/openid-configuration", issuer.url.trim_end_matches('/'))
+        }
+    }
+}
+
+/// Returns the present keys of an issuer in their stored form, or why they cannot be loaded. It blocks for some seconds.
+pub(super) fn load(issuer: &Issuer) -> Result<String, String> {
+    let place = place_of(issuer);
+    let set = match &issuer.source {
+        KeySource::File(path) => read(Path::new(path)),
+        KeySource::Web { authorities, .. } => download(&place, &issuer.url, authorities.as_deref()),
+    };
+    let stored = set.and_then(|set| key_set::to_stored(&set));
+    stored.map_err(|why| printable(&format!("cannot load the keys from {place}: {why}"), SHOWN_CHARS_MAX))
+}
+
+/// No error repeats the content of the file, because an administrator can name any file of the node.
+fn read(path: &Path) -> Result<Value, String> {
+    // Opening a named pipe would block.
+    if !path.metadata().map_err(|error| error.to_string())?.is_file() {
+        return Err("it is no regular file".to_owned());
+    }
+    let text = drey_text::read_file(path, DOCUMENT_BYTES_MAX).map_err(|error| error.to_string())?;
+    serde_json::from_str(&text).map_err(|_| "it is no JSON Web Key Set, because it is not JSON".to_owned())
+}
+
+fn download(address: &str, issuer_url: &str, authorities: Option<&str>) -> Result<Value, String> {
+    let tls =
+        ForeignTls { files: CertificateFiles::default(), server_name: None, fingerprints: None, options: OPTIONS };
+    let tls = authorities.map_or_else(|| tls.config(), |pem| tls.config_with_authorities(pem));
+    let builder = Client::builder()
+        .user_agent("drey")
+        .http1_only()
+        .redirect(redirect::Policy::none())
+        .timeout(REQUEST_TIMEOUT)
+        .tls_backend_preconfigured(tls.map_err(|error| error.to_string())?);
+    let url = Url::parse(address).map_err(|_| "it is no URL: name --keys-url or --keys-file")?;
+    let builder = if is_loopback(&url) { builder.no_proxy() } else { builder };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(|it| it.to_string())?;
+    let set = runtime.block_on(async { discover(&builder.build().map_err(explain)?, url, issuer_url).await });
+    // A lookup of the host's name may still hang.
+    runtime.shutdown_background();
+    set
+}
+
+/// Returns the key set at an address, or the one that the discovery document at that address names.
+async fn discover(client: &Client, url: Url, issuer_url: &str) -> Result<Value, String> {
+    let is_local = is_loopback(&url);
+    let document = get(client, url, is_local).await?;
+    let Some(keys_url) = document["jwks_uri"].as_str() else { return Ok(document) };
+    if document["issuer"] != issuer_url {
+        return Err(format!("the document belongs to the issuer {}, and not to {issuer_url:?}", document["issuer"]));
+    }
+    let set = match Url::parse(keys_url) {
+        Ok(url) => get(client, url, is_local).await,
+        Err(error) => Err(error.to_string()),
+    };
+    set.map_err(|why| format!("{keys_url}: {why}"))
+}
+
+/// Without TLS, anybody on the way could add a key. So only an issuer on this machine may do without it.
+async fn get(client: &Client, url: Url, is_issuer_local: bool) -> Result<Value, String> {
+    if url.scheme() != "https" && !(url.scheme() == "http" && is_issuer_local && is_loopback(&url)) {
+        return Err("the address must begin with https://".to_owned());
+    }
+    let mut response = client.get(url).send().await.map_err(explain)?;
+    if !response.status().is_success() {
+        return Err(format!("the server answers {}", response.status()));
+    }
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(explain)? {
+        body.extend_from_slice(&chunk);
+        if body.len() > DOCUMENT_BYTES_MAX {
+            return Err(format!("the document has more than {DOCUMENT_BYTES_MAX} bytes"));
+        }
+    }
+    serde_json::from_slice(&body).map_err(|_| "the document is not JSON".to_owned())
+}
+
+fn is_loopback(url: &Url) -> bool {
+    let host = url.host_str().unwrap_or_default();
+    host == "localhost" || host.trim_matches(['[', ']']).parse().is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+/// Returns the innermost cause. The outer ones only say that a request has failed.
+fn explain(error: reqwest::Error) -> String {
+    let innermost = std::iter::successors(error.source(), |cause| (*cause).source()).last();
+    let refused_certificate = innermost.and_then(|cause| drey_tls::explain_certificates(cause.downcast_ref()?));
+    refused_certificate.or(innermost.map(ToString::to_string)).unwrap_or_else(|| error.to_string())
+}

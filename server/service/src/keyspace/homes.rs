@@ -1,0 +1,64 @@
+//! Gives a home its history when the first client of etcd or Consul arrives.
+//!
+//! A tenant's bucket exists before anybody knows which clients will use it. Those of etcd and Consul need a history,
+//! and the collections of Redis cannot be in a bucket that has one. So the first of these clients decides.
+
+use drey_core::Error;
+use drey_core::internal::{Command, Operation, Write};
+use drey_core::limits::HISTORY_MS_MAX;
+use drey_core::operation::ReadMode;
+use drey_core::system::Permission;
+use drey_io::ClientId;
+use drey_io::calls::states;
+
+use super::Keyspace;
+use crate::{Backend, audit};
+
+#[doc(hidden)]
+impl Keyspace<'_> {
+    /// Returns whether the bucket is the caller's stored home, and may still lack a history that the caller can begin.
+    /// A writer can do so in the bucket of a tenant, which is recognized by its bound quota.
+    pub fn may_be_new_home(self) -> bool {
+        let Keyspace { call, name } = self;
+        let Some(privileges) = call.privileges() else { return false };
+        let Some(home) = privileges.user.stored_home() else { return false };
+        if call.caller().has_open_home(name) || ![&*home.etcd, &*home.consul].contains(&name.as_str()) {
+            return false;
+        }
+        let is_of_tenant = call.backend().access().identities().is_quota_bound(name.as_str());
+        privileges.may(if is_of_tenant { Permission::Write } else { Permission::Admin }, name.as_str())
+    }
+
+    /// Begins the history of a home for etcd's API, if the bucket exists and has none.
+    pub async fn open_home(self) -> Result<(), Error> {
+        self.open_home_with([Write::SetHistory { keep_ms: Some(HISTORY_MS_MAX) }]).await
+    }
+
+    pub(super) async fn open_home_with(self, writes: impl IntoIterator<Item = Write>) -> Result<(), Error> {
+        let Keyspace { call, name } = self;
+        let Ok(node) = call.backend().node() else { return Ok(()) };
+        // A local read is enough for nearly all connections, and also works without a quorum.
+        for mode in [ReadMode::Local, ReadMode::Linearizable] {
+            let Some(state) = states::of_bucket(node, mode, name).await? else { return Ok(()) };
+            if state.history.is_some() || state.import.is_some() {
+                call.caller().note_open_home(name);
+                return Ok(());
+            }
+        }
+        for write in writes {
+            let operation = Operation::Write(Command { bucket: name.clone(), id: None, write });
+            match call.backend().request(ClientId::default(), operation, call.left_ms()).await {
+                Err(Error::Refused(why)) => {
+                    return Err(Error::Refused(format!(
+                        "the clients of etcd and Consul cannot use bucket {name}: {why}"
+                    )));
+                }
+                other => other?,
+            };
+        }
+        let identity = call.caller().name(&call.backend().access());
+        audit::administered(&identity, call.caller(), &format!("begin the history of bucket {name}"), &Ok(()));
+        call.caller().note_open_home(name);
+        Ok(())
+    }
+}
