@@ -209,3 +209,12 @@
 
 # Log who writes which keys of these buckets, such as config,app-*
 #audit-writes: "config,app-*"
+
+# Log who reads which keys of these buckets
+#audit-reads: "config,app-*"
+
+# Write the audit log to this file as JSON lines, instead of the node's log
+#audit-log: "/etc/drey/audit-log"
+
+# Without a cluster secret, accept only the certificates of founders and of `drey admit` as members'
+#require-admission: false

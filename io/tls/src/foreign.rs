@@ -46,7 +46,7 @@ pub struct OptionNames {
     pub ca: &'static str,
     /// That of the server's name.
     pub server_name: &'static str,
-    /// That of the fingerprints.
+    /// That of the fingerprints. It is empty if the user can set neither them nor the server's name.
     pub fingerprint: &'static str,
 }
 
@@ -222,14 +222,15 @@ impl ServerCertVerifier for Verifier {
         let own: String =
             digest::digest(&digest::SHA256, leaf).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
         let pin = format!("if you have checked this certificate, set {fingerprint} to {own}");
+        let advise = |why: String, advice: &str| if fingerprint.is_empty() { why } else { format!("{why}; {advice}") };
         let why = if self.pinned.contains(&own) {
             return Ok(ServerCertVerified::assertion());
         } else if !self.pinned.is_empty() {
             format!("its certificate has the fingerprint {own}, which {fingerprint} does not name")
         } else if let Err(error) = self.check_issuer(leaf, chain, now) {
-            format!("{}; {pin}", self.explain(&error))
+            advise(self.explain(&error), &pin)
         } else if let Err(why) = self.check_name(leaf, self.settings.server_name.as_deref().unwrap_or(&host.to_str())) {
-            format!("{why}; set {server_name} to its name, or, {pin}")
+            advise(why, &format!("set {server_name} to its name, or, {pin}"))
         } else {
             return Ok(ServerCertVerified::assertion());
         };

@@ -84,6 +84,11 @@ impl Commands for MethodName {
     }
 }
 
+/// Returns false for the calls about users and members, which leave the bucket of a Redis client as it is.
+fn uses_keys(method: &str) -> bool {
+    !["Auth/", "Cluster/", "Maintenance/Status", "Maintenance/Alarm"].iter().any(|other| method.starts_with(other))
+}
+
 pub(crate) fn unary<'a, Q: Request, A: Response>(
     method: &'static str,
     (call, head, request): (&'a Call, Head, Bytes),
@@ -95,7 +100,7 @@ pub(crate) fn unary<'a, Q: Request, A: Response>(
         let served = async {
             let (name, request) = (begin(call, &head)?, wire::decode(call, head.format, request).await?);
             let keyspace = Keyspace { call, name: &name };
-            if keyspace.may_be_new_home() {
+            if keyspace.may_be_new_home() && uses_keys(method) {
                 Box::pin(keyspace.open_home()).await?;
             }
             let response = serve(keyspace, request).await?;

@@ -38,7 +38,9 @@ const PATH_CHARS_MAX: usize = 100;
 
 /// Serves the call that the path names.
 pub(crate) async fn serve(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
-    if !call.path().starts_with("/grpc.health.v1.Health/") {
+    if call.path() == "/drey.v1.Cluster/Join" {
+        call.authenticate_node()?;
+    } else if !call.path().starts_with("/grpc.health.v1.Health/") {
         call.authenticate()?;
     }
     match call.path() {

@@ -23,7 +23,7 @@ pub(crate) async fn join(call: &Call, request: JoinRequest) -> Result<JoinRespon
     let incarnation = (incarnation != 0).then_some(Incarnation(incarnation));
     let format = if format == 0 { FORMAT_UNREPORTED } else { u16::try_from(format).unwrap_or(u16::MAX) };
     let new = NewMember { name, address, cluster, incarnation, non_voting, format };
-    let joined = call.administration_to_join().await?.join(new).await?;
+    let joined = call.administration().await?.join(new).await?;
     // The new member learns the unique id when it connects. It repeats the request.
     if incarnation.is_some() && node.is_some_and(|node| node.cluster_id().is_none()) {
         return Err(Error::NotReady("the founders have not agreed on the id of the cluster yet".to_owned()));

@@ -94,6 +94,12 @@ impl IncomingCall<'_> {
         Ok(self.call.authenticate()?)
     }
 
+    /// Like [`IncomingCall::authenticate`], for a node that asks to join.
+    pub(crate) fn authenticate_node(&self) -> Result<(), Refusal> {
+        let checked = self.call.authenticate().and_then(|()| self.call.may_be_administrator());
+        Ok(checked.map_err(|error| self.call.explain_to_node(error))?)
+    }
+
     /// Returns the call, unless this node knows that its caller is no administrator.
     pub(crate) fn for_administrators(self) -> Result<Self, Refusal> {
         self.call.may_be_administrator()?;

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::access::User;
+use drey_core::internal::access::{Privileges, User};
 use drey_core::name::BucketName;
 use drey_service::Call;
 
@@ -51,6 +51,12 @@ fn bucket_of_number(number: u8) -> BucketName {
 /// needed, as in Redis.
 pub(crate) fn is_numbered(bucket: &BucketName) -> bool {
     bucket.as_str().strip_prefix("db").and_then(|number| number.parse().ok()).is_some_and(|number: u8| number < 16)
+}
+
+/// Returns whether `SELECT` accepts a bucket that exists. A user with its own database 0 must learn at once that it has
+/// no other.
+pub(crate) fn is_selectable(privileges: &Privileges, bucket: &BucketName) -> bool {
+    privileges.user.redis_home().is_none() || !is_numbered(bucket) || privileges.uses(bucket.as_str())
 }
 
 /// Returns whether an error only means that such a bucket was never written to.

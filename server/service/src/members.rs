@@ -62,15 +62,14 @@ impl<B: Backend> Call<B> {
         caller.may_administer(rules).inspect_err(|error| audit::denied(caller, rules, "change the cluster", error))
     }
 
-    /// Like [`Call::administration`], for a node that asks to join. Its refusal says how the node gets the right.
+    /// Adds to the refusal of a node that asks to join how it gets the right to do so.
     #[doc(hidden)]
-    pub async fn administration_to_join(&self) -> Result<Administration<'_, B>, Error> {
-        let refusal = match self.administration().await {
-            Err(refusal @ (Error::Unauthenticated(_) | Error::PermissionDenied(_))) => refusal,
-            other => return other,
-        };
+    pub fn explain_to_node(&self, refusal: Error) -> Error {
+        if !matches!(refusal, Error::Unauthenticated(_) | Error::PermissionDenied(_)) {
+            return refusal;
+        }
         let rules = self.backend().access();
-        Err(match self.caller().missing_admission(&rules) {
+        match self.caller().missing_admission(&rules) {
             Some(name) if !self.caller().has_token() => Error::PermissionDenied(admissions::advice(name)),
             _ if !rules.has_secret && !rules.requires_certificates => {
                 let why = format!(
@@ -79,7 +78,7 @@ impl<B: Backend> Call<B> {
                 Error::Explained { error: Box::new(refusal), why }
             }
             _ => refusal,
-        })
+        }
     }
 }
 

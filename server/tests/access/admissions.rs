@@ -74,6 +74,7 @@ fn only_founders_and_admitted_nodes_have_the_rights_of_members() {
     assert_ne!(cluster.wait_for_exit(new, WITHIN), Some(0));
     assert!(cluster.log(new).contains("`drey admit stranger`"), "{}", cluster.log(new));
     run(&cluster, "host-0", "admit --certificate stranger.crt").done();
+    assert!(run(&cluster, "host-0", "token create stranger --admin").err.contains("is admitted as"));
     authority.issue("stranger");
     cluster.start_node(new);
     until("the node has joined", || authority.run(&cluster, new, "host-2", "set k v").code == Some(0));

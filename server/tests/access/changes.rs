@@ -88,7 +88,7 @@ fn both_secrets_work_until_a_rotation_is_finished() {
     let listed: serde_json::Value = site.run("token ls").done().text().lines().next().unwrap().parse().unwrap();
     assert!((0..2).all(|at| listed["secrets"][at]["last_used_ms"].is_u64()), "{listed}");
     site.run("token rotate app --finish").done();
-    assert!(old.request("GET k").starts_with("-NOAUTH"));
+    assert!(crate::support::site::is_closed(&mut old));
     assert_eq!(new.request("GET k"), "$-1");
 }
 

@@ -59,6 +59,10 @@ fn a_tenant_has_its_bucket_in_every_protocol() {
     assert_eq!(site.value("default", "r"), None);
     assert!(site.run(&site.root, "tenant create shop --max-bytes 1MiB").err.contains("exists already"));
 
+    let jobs = site.token("tenant create queue --max-bytes 1MiB");
+    assert_eq!(site.http(&jobs, "POST /v3/cluster/member/list", "{}").status, 200);
+    assert_eq!(site.redis(&jobs).request("LPUSH queue job"), ":1", "a call without keys begins no history");
+
     let state = site.token("tenant create state --max-bytes 1MiB --redis-bucket jobs");
     assert_eq!(site.consul_get(&state, "c"), None);
     assert_eq!(site.consul_put(&state, "c", "4").status, 200);
@@ -88,7 +92,7 @@ fn a_bound_quota_cannot_be_escaped() {
     for escape in ["MOVE k 1", "COPY k k DB 1"] {
         assert!(redis.request(escape).starts_with("-NOPERM"), "{escape}");
     }
-    assert!(redis.request(&format!("SET large {}", "x".repeat(4_000))).contains("maximum size"));
+    assert!(redis.request(&format!("SET large {}", "x".repeat(4_000))).starts_with("-OOM"));
     site.admin("set default kept v");
     assert_eq!([redis.request("FLUSHALL"), redis.request("DBSIZE")], ["+OK", ":0"]);
     assert_eq!(site.value("default", "kept").as_deref(), Some("v"));

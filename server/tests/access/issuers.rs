@@ -84,7 +84,8 @@ fn a_token_that_is_not_quite_right_is_refused() {
         (with("exp", json!("9999999999")), "its expiry"),
         (with("nbf", json!(now_s() + 1_000)), "not valid yet"),
         (with("sub", json!("other:web")), "no rule"),
-        (with("sub", json!(["shop:web"])), "names its holder"),
+        (with("sub", json!(["shop:web"])), "malformed"),
+        (with("sub", Value::Null), "names its holder"),
     ];
     for (token, why) in tokens {
         let refusal = refusal(&site, &token);
@@ -153,4 +154,25 @@ fn keys_in_a_file_rotate_too() {
         let refused = site.run(&site.root, &format!("issuer update idp {option}")).err;
         assert!(refused.contains(why) && !refused.contains(&site.root), "{refused}");
     }
+}
+
+#[test]
+fn a_named_home_comes_before_one_that_a_role_implies() {
+    let provider = Provider::start();
+    let site = start(&provider);
+    for command in [
+        "create common --history 1h",
+        "set common k common",
+        "role create common --grant common:read",
+        "role create nothing",
+        "issuer allow idp --claim sub=* --role nothing",
+        "issuer allow idp --claim sub=web:* --role common",
+        "issuer allow idp --claim sub=web:shop --role shop --home shop",
+    ] {
+        site.admin(command);
+    }
+    let values = || ["web:shop", "web:other"].map(|subject| site.etcd_get(&provider.token(subject), "k").unwrap());
+    assert_eq!(values(), ["v", "common"]);
+    site.admin("issuer allow idp --claim sub=* --role shop");
+    assert_eq!(values(), ["v", "common"], "another role for an older rule moves nobody");
 }

@@ -1,6 +1,6 @@
 //! Tests the users and rules that programs publish for etcd and Redis.
 
-use std::io::Read;
+use std::io::{Read, Write};
 
 use serde_json::json;
 
@@ -13,7 +13,11 @@ fn a_reader_of_etcd_has_leases_but_cannot_delete_keys_with_them() {
         let reader = site.token(&format!("token create {name} --grant {grant}"));
         let grant_lease = || json!({ "ID": site.etcd(&reader, "lease/grant", &json!({ "TTL": 60 })).json(200)["ID"] });
         let own = grant_lease();
-        assert_eq!(site.etcd(&reader, "lease/keepalive", &own).json(200)["result"]["TTL"], "60");
+        let mut stream = site.connect();
+        let head = format!("POST /v3/lease/keepalive HTTP/1.0\r\nauthorization: {reader}\r\ncontent-length: ");
+        write!(stream.0.get_mut(), "{head}{}\r\n\r\n{own}", own.to_string().len()).unwrap();
+        let renewed = std::io::read_to_string(stream.0).unwrap();
+        assert!(renewed.contains(r#""TTL":"60""#), "{renewed}");
         assert_eq!(site.etcd(&reader, "lease/revoke", &own).status, 200);
         let used = grant_lease();
         site.etcd(&site.root, "kv/put", &json!({ "key": "YXBwL2s=", "value": "dg==", "lease": used["ID"] })).json(200);
@@ -33,7 +37,7 @@ fn a_user_that_reads_all_keys_dumps_them() {
     assert_eq!([root.request("ACL DRYRUN nightly SYNC"), root.request("ACL SAVE")], ["+OK", "+OK"]);
     let mut dump = Vec::new();
     let mut nightly = site.redis("nightly pw");
-    std::io::Write::write_all(nightly.0.get_mut(), b"SYNC\r\n").unwrap();
+    nightly.0.get_mut().write_all(b"SYNC\r\n").unwrap();
     nightly.0.read_to_end(&mut dump).unwrap();
     assert!(dump.windows(5).any(|bytes| bytes == b"REDIS"), "{dump:?}");
 }

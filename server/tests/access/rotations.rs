@@ -51,16 +51,21 @@ fn a_revoked_token_does_not_end_the_streams_of_another_on_its_connection() {
         request.metadata_mut().insert("authorization", format!("Bearer {token}").parse().unwrap());
         request
     }
+    async fn next<T>(stream: &mut tonic::Streaming<T>) -> Result<T, tonic::Status> {
+        tokio::time::timeout(Duration::from_secs(40), stream.message()).await.unwrap().map(Option::unwrap)
+    }
     let site = Site::start(&[]);
     let [kept, revoked] = ["kept", "revoked"].map(|name| site.token(&format!("token create {name} --grant *:write")));
-    crate::support::server::run(async {
+    // The usual limit of a test is too short for the wait below.
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async {
         let channel = tonic::transport::Endpoint::new(format!("http://{}", site.address())).unwrap().connect().await;
         let mut proxy = KvClient::new(channel.unwrap());
         let mut staying = proxy.watch(signed(&kept, WatchRequest::default())).await.unwrap().into_inner();
         let mut ending = proxy.watch(signed(&revoked, WatchRequest::default())).await.unwrap().into_inner();
         site.admin("token revoke revoked");
         let end = loop {
-            if let Err(status) = ending.message().await.map(Option::unwrap) {
+            if let Err(status) = next(&mut ending).await {
                 break status;
             }
         };
@@ -68,6 +73,6 @@ fn a_revoked_token_does_not_end_the_streams_of_another_on_its_connection() {
         // A node looks for connections without rights every ten seconds.
         tokio::time::sleep(Duration::from_secs(22)).await;
         proxy.put(signed(&kept, PutRequest { key: "k".into(), ..PutRequest::default() })).await.unwrap();
-        while staying.message().await.unwrap().unwrap().events.is_empty() {}
+        while next(&mut staying).await.unwrap().events.is_empty() {}
     });
 }

@@ -134,7 +134,7 @@ fn every_protocol_requires_tokens_and_enforces_their_grants() {
 
         // Revoking a token closes its open connections.
         assert!(admin.revoke_token("app").await.unwrap());
-        assert!(redis.request("GET k").starts_with("-NOAUTH"));
+        assert_eq!(redis.request("GET k"), "");
         admin.bucket("app-1").put("k", "secret").await.unwrap();
         let mut rest = String::new();
         subscriber.0.read_to_string(&mut rest).unwrap();

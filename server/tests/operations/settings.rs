@@ -35,9 +35,11 @@ fn outcome(options: &[String]) -> String {
     let failover = settings.failover;
     let apis = (settings.etcd_limits, settings.consul_datacenter);
     format!(
-        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {failover:?} {apis:?} {:?} {} {:?}",
+        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {failover:?} {apis:?} {:?} {} {} {:?} {:?}",
         settings.access,
         settings.requires_tls13,
+        settings.requires_admission,
+        settings.audit_log,
         StartArgs { config: None, origins: Origins::default(), ..*args }
     )
 }

@@ -222,7 +222,8 @@ fn needs_of(write: &Write) -> Needs {
         let rights = BucketRights { read: keys(read), write: keys(writable), ..BucketRights::default() };
         rights.allows(&Operation::Write(in_bucket(write.clone())))
     };
-    assert!(!allows(everything(), None), "a reader may send {write:?}");
+    let is_for_readers = matches!(write, Write::Keyspace(KeyspaceWrite::Grant { .. } | KeyspaceWrite::Renew { .. }));
+    assert_eq!(allows(everything(), None), is_for_readers, "whether a reader may send {write:?}");
     let found = grants.into_iter().find(|(_, read, writable)| allows(read.clone(), writable.clone()));
     found.map_or(Needs::Administrator, |(needs, ..)| needs)
 }

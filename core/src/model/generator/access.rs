@@ -58,6 +58,7 @@ impl Generator<'_> {
             roles: self.dice.several(0, 2, || self.dice.pick(&ROLES).to_owned()),
             is_admin: false,
             home: self.dice.maybe(|| self.home()),
+            is_home_chosen: false,
         };
         Issuer {
             name: "issuer".into(),

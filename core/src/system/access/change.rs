@@ -163,6 +163,14 @@ impl AccessChange {
         former.is_some()
     }
 
+    /// Returns the names of the users that it creates.
+    pub fn new_users(&self) -> impl Iterator<Item = &str> {
+        self.edits.iter().filter_map(|edit| match &edit.record {
+            Some(Record::User(user)) if edit.former.is_none() => Some(user.name.as_str()),
+            _ => None,
+        })
+    }
+
     /// Returns the names of the users that it removes.
     pub fn removed_users(&self) -> impl Iterator<Item = &str> {
         self.edits.iter().filter_map(|edit| match (&edit.name, &edit.record) {
@@ -271,6 +279,8 @@ impl Members {
             self.identities.check_administrator(&before)?;
         }
         self.changes += 1;
+        changed.sort_unstable();
+        changed.dedup();
         Ok(changed)
     }
 

@@ -50,13 +50,15 @@ pub struct ClaimRule {
     pub roles: Vec<String>,
     /// Whether its holder is an administrator.
     pub is_admin: bool,
-    /// Its home, unless an earlier rule gives it one.
+    /// Its home, unless another rule gives it one.
     pub home: Option<Home>,
+    /// Whether an administrator has named that home. Such a home comes before those that roles have implied.
+    pub is_home_chosen: bool,
 }
 
 codec! { struct Issuer { name, created_ms, url, audience, name_claim, source, keys, rules } }
 codec! { enum KeySource { 0: Web { url, authorities }, 1: File(path) } }
-codec! { struct ClaimRule { claims, roles, is_admin, home } }
+codec! { struct ClaimRule { claims, roles, is_admin, home, is_home_chosen } }
 
 impl Issuer {
     /// Returns the roles that its rules name.

@@ -53,6 +53,7 @@ struct Tenant<'a> {
 #[derive(Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
 struct Settings {
+    drey_server: String,
     etcdctl_endpoints: String,
     etcdctl_user: String,
     redis_url: String,
@@ -155,6 +156,7 @@ impl Settings {
         let urls: Vec<String> = addresses.iter().map(|address| format!("{http}://{address}")).collect();
         // The name of a bucket has no character that a URL would have to escape.
         Settings {
+            drey_server: addresses.join(","),
             etcdctl_endpoints: urls.join(","),
             etcdctl_user: format!("{name}:{token}"),
             redis_url: format!("{redis}://{name}:{token}@{first}/0"),
@@ -178,6 +180,8 @@ fn print(context: &mut Context, tenant: &Tenant<'_>) -> Result<(), Failure> {
     let lines = [
         format!("# The tenant {name} has the {buckets} with a quota of {}.", format_bytes(*max_bytes)),
         "# Its token cannot be shown again.".to_owned(),
+        "# With a private CA, also set DREY_TLS_CA, ETCDCTL_CACERT and CONSUL_CACERT to its file.".to_owned(),
+        export("DREY_SERVER", &settings.drey_server),
         export("DREY_TOKEN", token),
         "# etcd".to_owned(),
         export("ETCDCTL_ENDPOINTS", &settings.etcdctl_endpoints),

@@ -3,6 +3,7 @@
 //! This gives the errors of Redis. The service and the executor also check each key that a command really uses.
 
 pub(crate) mod channels;
+pub(crate) mod dry_run;
 mod keys;
 pub(crate) mod log;
 

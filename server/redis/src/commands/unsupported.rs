@@ -13,7 +13,7 @@ const SETTINGS: &str = "the options of `drey start` are the settings, and `drey 
 
 /// Commands, or commands with a subcommand behind a bar.
 const UNSUPPORTED: &[(&str, &str)] = &[
-    ("ACL|LOAD ACL|SAVE", "the cluster stores each change of a user at once, and backups have them"),
+    ("ACL|LOAD", "the cluster stores each change of a user at once, and `drey import --users` reads an ACL file"),
     ("SAVE BGSAVE BGREWRITEAOF", BACKUPS),
     ("FAILOVER PSYNC REPLICAOF SLAVEOF", MEMBERS),
     ("MIGRATE RESTORE-ASKING SWAPDB", EXPORTS),

@@ -4,21 +4,19 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::access::{BucketRights, Privileges, RecordName, User};
+use drey_core::internal::access::{Privileges, RecordName, User};
 use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
-use drey_core::system::{Identities, Permission};
+use drey_core::system::Identities;
 use drey_io::runtime;
 use drey_service::internal::acl::{self, Description};
 use drey_service::internal::programs::Denial;
 use drey_service::{Call, TimeSlice};
 
-use super::info::names_keyspace;
 use super::session::authenticate;
 use crate::access;
-use crate::commands::scan::{Filter, parse_step};
-use crate::commands::{Command, Invocation, describe, integer, invocation, is};
-use crate::databases::{all_after, bucket_named, first_of_user};
+use crate::commands::{Command, describe, integer, invocation, is};
+use crate::databases::first_of_user;
 use crate::node_state::NodeState;
 use crate::refusal::{Refusal, repeat};
 use crate::value::Value;
@@ -52,8 +50,7 @@ pub(super) async fn run(
         (b"LOG", [] | [_]) => log(call, arguments.first()),
         // Each change is durable before its reply.
         (b"SAVE", []) => Ok(Value::OK),
-        (b"LOAD", []) => Err(Refusal::error("the nodes have no ACL file: `drey import --users FILE` reads one")),
-        (b"SAVE" | b"LOAD" | b"SETUSER" | b"DELUSER" | b"GETUSER" | b"LIST" | b"USERS" | b"DRYRUN" | b"LOG", _) => {
+        (b"SAVE" | b"SETUSER" | b"DELUSER" | b"GETUSER" | b"LIST" | b"USERS" | b"DRYRUN" | b"LOG", _) => {
             Err(Refusal::arity(&format!("acl|{}", repeat(subcommand))))
         }
         _ => describe::acl(subcommand, arguments, call.permissions()?.name),
@@ -180,43 +177,8 @@ async fn dry_run(call: &Call, bucket: &BucketName, name: &[u8], request: &[Bytes
     let user = find(administration.users(), name).ok_or_else(|| missing("User", name))?;
     Command::find(&request[0]).ok_or_else(|| missing("Command", &request[0]))?;
     let privileges = Privileges::of(&user, administration.users());
-    let rights = privileges.in_bucket(as_seen_by(&user, bucket).as_str());
-    let invocation = invocation(request)?;
-    if !user.is_admin
-        && access::check(&rights, invocation).is_ok()
-        && !covers_undeclared(&privileges, &rights, invocation)?
-    {
-        return Ok(Value::text(format!("User {} has no permissions for all that this command uses", user.name)));
-    }
-    let checked = access::check(&rights, invocation);
-    Ok(checked.map_or_else(|denial| Value::text(access::explain(&denial, true)), |()| Value::OK))
-}
-
-/// Predicts the checks that the service makes for commands without declared keys.
-fn covers_undeclared(
-    privileges: &Privileges,
-    rights: &BucketRights,
-    Invocation { command, arguments }: Invocation<'_>,
-) -> Result<bool, Refusal> {
-    let is_in = |category| command.categories(arguments.first().map_or(&[], |first| first)).any(|own| own == category);
-    let first = first_of_user(&privileges.user);
-    let may_in_all = |permission| all_after(&first).iter().all(|bucket| privileges.may(permission, bucket.as_str()));
-    let may_move_to = |name: &Bytes| {
-        bucket_named(name, &first).is_ok_and(|it| privileges.in_bucket(it.as_str()).write.contains(&arguments[0]))
-    };
-    Ok(match command.name {
-        "SYNC" => may_in_all(Permission::Read),
-        "FLUSHALL" => may_in_all(Permission::Write) && rights.write.is_everything(),
-        "MOVE" => may_move_to(&arguments[1]),
-        "INFO" if names_keyspace(arguments) => rights.read.is_everything(),
-        "EVAL" | "EVALSHA" | "EVAL_RO" | "EVALSHA_RO" | "FCALL" | "FCALL_RO" => rights.has_keys(),
-        "KEYS" => rights.read.covers(&Filter::new(arguments.first(), None)?.range(None)?),
-        "SCAN" => rights.read.covers(&parse_step(arguments)?.filter.range(None)?),
-        "FLUSHDB" | "FUNCTION" if is_in("write") => rights.write.is_everything(),
-        "DBSIZE" | "RANDOMKEY" | "FUNCTION" | "MONITOR" | "SLOWLOG" => rights.read.is_everything(),
-        "ACL" => !is_in("admin") || is(&arguments[0], "SAVE"),
-        _ => true,
-    })
+    let denial = access::dry_run::denial(&privileges, &as_seen_by(&user, bucket), invocation(request)?)?;
+    Ok(denial.map_or(Value::OK, Value::text))
 }
 
 fn log(call: &Call, option: Option<&Bytes>) -> Result<Value, Refusal> {

@@ -80,7 +80,7 @@ fn words(call: &ServedCall) -> impl Iterator<Item = &[u8]> {
 pub(crate) async fn slow_log(call: &Call, subcommand: &Bytes, arguments: &[Bytes]) -> Result<Value, Refusal> {
     let ask_for =
         async |topic, visible: Visible| ask(call, Question { visible: visible.names(), ..question(call, topic) }).await;
-    let visible = Visible::to(call)?;
+    let visible = Visible::at_least_one(call, "slowlog")?;
     let count = match (subcommand.to_ascii_uppercase().as_slice(), arguments) {
         (b"GET", []) => ENTRIES_DEFAULT,
         (b"GET", [count]) => match integer(count)? {
@@ -131,6 +131,7 @@ impl Monitor {
 
     /// All nodes in reach keep their calls when this returns.
     pub(crate) async fn begin(call: &Call) -> Result<Monitor, Error> {
+        Visible::at_least_one(call, "monitor")?;
         let mut monitor = Monitor::with_place(&NodeState::of(call.backend()), call.owner())?;
         monitor.poll(call).await?;
         Ok(monitor)

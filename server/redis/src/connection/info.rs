@@ -33,7 +33,7 @@ pub(crate) async fn info(
             || sections.iter().any(|section| is(section, name) || all.iter().any(|all| is(section, all)))
     };
     // Libraries ask for all sections when they connect, so only a request that names this one can be refused.
-    if names_keyspace(sections) {
+    if sections.iter().any(|section| is(section, "keyspace")) {
         call.require(Permission::Read, bucket, "info keyspace")?;
     }
     let node = status::status(call).await?;
@@ -51,11 +51,6 @@ pub(crate) async fn info(
         }
     }
     Ok(Value::Text(text))
-}
-
-/// Returns whether the arguments of `INFO` ask for the numbers of keys by name.
-pub(super) fn names_keyspace(sections: &[bytes::Bytes]) -> bool {
-    sections.iter().any(|section| is(section, "keyspace"))
 }
 
 /// Returns the fields of the section `Keyspace`. Further ones name the databases whose numbers are too low, and those

@@ -59,6 +59,11 @@ impl<B: Backend> Administration<'_, B> {
             if change.is_empty() {
                 return Ok((planned, Vec::new()));
             }
+            if let Some(name) = change.new_users().find(|name| members.identities().is_admitted(name)) {
+                let why =
+                    format!("{name} is admitted as the certificate of a member, so no identity can have that name");
+                return Err(Error::Refused(why).into());
+            }
             if members.format() >= FORMAT_WITH_HOMES {
                 self.note_users_without_certificates(members.identities(), &mut change).await;
             }

@@ -4,8 +4,8 @@
 //! and the collections of Redis cannot be in a bucket that has one. So the first of these clients decides.
 
 use drey_core::Error;
+use drey_core::internal::access::Level;
 use drey_core::internal::{Command, Operation, Write};
-use drey_core::limits::HISTORY_MS_MAX;
 use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
 use drey_io::ClientId;
@@ -14,24 +14,29 @@ use drey_io::calls::states;
 use super::Keyspace;
 use crate::{Backend, audit};
 
+/// The retention period of a home for etcd's API. Many clients never compact, and their history would fill a quota.
+const HISTORY_MS: u64 = 24 * 60 * 60 * 1_000;
+
 #[doc(hidden)]
 impl Keyspace<'_> {
-    /// Returns whether the bucket is the caller's stored home, and may still lack a history that the caller can begin.
-    /// A writer can do so in the bucket of a tenant, which is recognized by its bound quota.
+    /// Returns whether the bucket is the caller's home, and may still lack a history that the caller can begin. Any
+    /// writer can do so in the bucket of a tenant, which is recognized by its bound quota. Elsewhere, it takes a stored
+    /// home and the permission to administer the bucket.
     pub fn may_be_new_home(self) -> bool {
         let Keyspace { call, name } = self;
-        let Some(privileges) = call.privileges() else { return false };
-        let Some(home) = privileges.user.stored_home() else { return false };
-        if call.caller().has_open_home(name) || ![&*home.etcd, &*home.consul].contains(&name.as_str()) {
-            return false;
+        let Some(privileges) = call.privileges().filter(|_| !call.caller().has_open_home(name)) else { return false };
+        let name = name.as_str();
+        if call.backend().access().identities().is_quota_bound(name) {
+            let is_home = [privileges.etcd_bucket(), privileges.consul_bucket()].contains(&name);
+            return is_home && privileges.grants_in(name).any(|grant| grant.level != Level::Read);
         }
-        let is_of_tenant = call.backend().access().identities().is_quota_bound(name.as_str());
-        privileges.may(if is_of_tenant { Permission::Write } else { Permission::Admin }, name.as_str())
+        let is_home = privileges.user.stored_home().is_some_and(|home| home.etcd == name || home.consul == name);
+        is_home && privileges.may(Permission::Admin, name)
     }
 
     /// Begins the history of a home for etcd's API, if the bucket exists and has none.
     pub async fn open_home(self) -> Result<(), Error> {
-        self.open_home_with([Write::SetHistory { keep_ms: Some(HISTORY_MS_MAX) }]).await
+        self.open_home_with([Write::SetHistory { keep_ms: Some(HISTORY_MS) }]).await
     }
 
     pub(super) async fn open_home_with(self, writes: impl IntoIterator<Item = Write>) -> Result<(), Error> {

@@ -68,6 +68,18 @@ impl Visible {
         Ok(Visible(call.permissions()?.grants))
     }
 
+    /// Like [`Visible::to`], but fails if there are none, because an empty list would pass for an idle cluster.
+    #[doc(hidden)]
+    pub fn at_least_one(call: &Call, action: &str) -> Result<Visible, Error> {
+        let visible = Visible::to(call)?;
+        if visible.0.is_empty() {
+            let why = "the calls of a bucket are shown only to those who may read all its keys".to_owned();
+            call.audit_denial(action, why.clone());
+            return Err(Error::PermissionDenied(why));
+        }
+        Ok(visible)
+    }
+
     /// Keeps the buckets whose records the caller may remove.
     pub fn administered(mut self) -> Visible {
         self.0.retain(|grant| grant.permission == Permission::Admin);
@@ -106,7 +118,7 @@ pub async fn calls(call: &Call, request: CallsRequest) -> Result<CallsResponse, 
         return Err(Error::invalid(format!("a request may name {NAMES_MAX} buckets, each with up to 256 bytes")));
     }
     let limit = if request.limit == 0 { LIMIT_DEFAULT } else { LIMIT_MAX.min(request.limit as usize) };
-    let allowed = Visible::to(call)?;
+    let allowed = Visible::at_least_one(call, "list the calls")?;
     let wanted = if request.buckets.is_empty() { allowed.clone() } else { Visible::named(request.buckets) };
     // The reply is large, and costs the client nothing to request.
     call.catch_up().await?;

@@ -34,7 +34,7 @@ use crate::connection::topology::{self, cluster, sentinel};
 use crate::connection::tracking::Tracking;
 use crate::connection::transaction::{Transaction, Watched};
 use crate::connection::{info, keyspace, moves};
-use crate::databases::{all_after, bucket_named, database_of, is_numbered};
+use crate::databases::{all_after, bucket_named, database_of, is_numbered, is_selectable};
 use crate::extension::ask_all;
 use crate::failover::{self, Mode};
 use crate::hub::Space;
@@ -502,8 +502,7 @@ impl Session {
 
     async fn select(&mut self, call: &Call, name: &Bytes) -> Result<Value, Refusal> {
         let bucket = bucket_named(name, &self.first_database)?;
-        let is_at_home = self.first_database != BucketName::DEFAULT;
-        if is_at_home && is_numbered(&bucket) && call.privileges().is_some_and(|it| !it.uses(bucket.as_str())) {
+        if call.privileges().is_some_and(|privileges| !is_selectable(&privileges, &bucket)) {
             return Err(Refusal::new("ERR DB index is out of range: a user with its own home has only the database 0"));
         }
         // Read any key to find out whether the bucket exists. Other errors are left to the commands

@@ -205,12 +205,17 @@ impl Subscriptions {
             // Clients cannot publish notifications. `*` and the like get both kinds of messages.
             let gets_messages = sources.is_empty() || !subscription.name().starts_with(b"__key");
             let entry = entry_of(call, subscription, &sources, gets_messages)?;
+            let has_many = sources.len() > 1;
             for source in sources {
                 let place = (source.bucket.clone(), source.with_previous);
                 let start = match starts.get(&place) {
                     Some(start) => Result::clone(start),
                     None => {
-                        let start = present(call, &source.bucket, source.with_previous).await;
+                        let start = match call.may(Permission::Read, &source.bucket) {
+                            // The client has not asked for this database, so the audit log has no denial for it.
+                            Err(error) if has_many && call.restrictions(&source.bucket).is_none() => Err(error),
+                            _ => present(call, &source.bucket, source.with_previous).await,
+                        };
                         starts.insert(place, start.clone());
                         start
                     }

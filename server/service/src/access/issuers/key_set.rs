@@ -47,7 +47,10 @@ pub(super) fn to_stored(set: &Value) -> Result<String, String> {
         let members = STORED_MEMBERS.into_iter().filter_map(|name| Some((name.to_owned(), key.get(name)?.clone())));
         Value::Object(members.collect::<Map<_, _>>())
     };
-    let for_signatures = listed.iter().filter(|key| key.get("use").is_none_or(|usage| usage == "sig"));
+    let for_signatures = listed.iter().filter(|key| {
+        key.get("use").is_none_or(|usage| usage == "sig")
+            && key["key_ops"].as_array().is_none_or(|operations| operations.iter().any(|it| it == "verify"))
+    });
     let mut keys: Vec<Value> = for_signatures.map(stored_part).filter(|key| Key::of(key).is_some()).collect();
     match keys.len() {
         0 => return Err("it has no public key of RSA, ECDSA or Ed25519 for signatures".to_owned()),

@@ -18,7 +18,7 @@ const DOCUMENT_BYTES_MAX: usize = 1 << 20;
 /// The time limit of each of the two requests. Both fit into the default timeout of the call that creates an issuer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const SHOWN_CHARS_MAX: usize = 600;
-const OPTIONS: OptionNames = OptionNames { ca: "--ca-file", server_name: "--keys-url", fingerprint: "--keys-file" };
+const OPTIONS: OptionNames = OptionNames { ca: "--ca-file", server_name: "", fingerprint: "" };
 
 /// Returns the address or the path from which the keys of an issuer are loaded.
 pub(super) fn place_of(issuer: &Issuer) -> String {

@@ -186,11 +186,19 @@ fn change_rules(issuer: &mut Issuer, request: &SetIssuerRequest, identities: &Id
     add_roles(&mut holder, roles);
     let holder = Arc::new(holder);
     // A rule keeps its home when it gets other roles.
-    let present = place.and_then(|place| issuer.rules[place].home.clone());
+    let former = place.map(|place| &issuer.rules[place]);
+    let is_home_chosen = home.is_some() || redis_home.is_some() || former.is_some_and(|rule| rule.is_home_chosen);
+    let present = former.and_then(|rule| rule.home.clone());
+    let had_home = present.is_some();
     let present = present.or_else(|| Privileges::of(&holder, identities).home());
     let home = HomeRequest { home: home.as_deref(), redis_home: redis_home.as_deref() }.applied_to(present)?;
-    let rule = ClaimRule { claims, roles: holder.roles.clone(), is_admin: *admin, home };
+    let rule = ClaimRule { claims, roles: holder.roles.clone(), is_admin: *admin, home, is_home_chosen };
     match place {
+        // A home that is new must not replace one that a younger rule has been giving.
+        Some(place) if rule.home.is_some() && !had_home => {
+            issuer.rules.remove(place);
+            issuer.rules.push(rule);
+        }
         Some(place) => issuer.rules[place] = rule,
         None => issuer.rules.push(rule),
     }

@@ -136,7 +136,8 @@ fn verified_claims(issuer: &Issuer, token: &[u8]) -> Result<Value, &'static str>
     Err(UNKNOWN_KEY)
 }
 
-/// The holder gets the roles of all rules that match, and the home of the first one that has a home.
+/// The holder gets the roles of all rules that match, and the home of the first one that names a home, or else implies
+/// one.
 fn user_for(issuer: &Issuer, claims: &Value) -> Result<User, &'static str> {
     let subject = claims::find(claims, &issuer.name_claim).and_then(Value::as_str).filter(|it| !it.is_empty());
     let mut user = User::new(name_for(issuer, subject.ok_or(NO_NAME)?), issuer.created_ms);
@@ -150,7 +151,8 @@ fn user_for(issuer: &Issuer, claims: &Value) -> Result<User, &'static str> {
     }
     // Nothing could keep a home that the grants imply when these change, because this user is not stored.
     let usual = || Home { etcd: ETCD_BUCKET.to_owned(), consul: CONSUL_BUCKET.to_owned(), redis: None };
-    user.residence = Residence::Stored(rules.iter().find_map(|rule| rule.home.clone()).unwrap_or_else(usual));
+    let mut by_precedence = rules.iter().filter(|rule| rule.is_home_chosen).chain(&rules);
+    user.residence = Residence::Stored(by_precedence.find_map(|rule| rule.home.clone()).unwrap_or_else(usual));
     user.expires_ms = Some((claims["exp"].as_f64().ok_or(MALFORMED)? * 1_000.0) as u64);
     Ok(user)
 }
