@@ -2,6 +2,8 @@
 
 use serde_json::json;
 
+use crate::support::command_line::Home;
+use crate::support::processes::Cluster;
 use crate::support::site::Site;
 
 #[test]
@@ -119,4 +121,19 @@ fn two_redis_servers_move_in_with_their_acl_files() {
     site.home.write("users.acl", "user ok on\nrequirepass secret\n");
     let refused = site.run(&site.root, "import --users users.acl").err;
     assert!(refused.contains("line 2") && !refused.contains("secret"), "{refused}");
+}
+
+#[test]
+fn the_tenants_and_issuers_of_an_earlier_backup_still_work() {
+    let (pod, root) = include_str!("../../../tests/compat/tenants.txt").trim().split_once('\n').unwrap();
+    let site = Site { cluster: Cluster::start_single_with(&[]), home: Home::new(), root: root.to_owned(), node: 0 };
+    site.wait_for_format();
+    site.home.write("earlier.drey", include_bytes!("../../../tests/compat/tenants.drey"));
+    site.home.drey(&format!("--server {} backup restore earlier.drey", site.address())).done();
+    let mut tenant = site.connect();
+    assert_eq!([tenant.request("AUTH shop \"an old password\""), tenant.request("GET k")], ["+OK", "v"]);
+    assert_eq!(site.redis(pod).request("GET k"), "v");
+    assert!(site.run(pod, "update shop --max-bytes none").err.contains("is bound"));
+    assert_eq!(site.admin("admit n9")[0]["changed"], false);
+    assert!(site.run(root, "admit former").err.contains("was the name of an identity"));
 }

@@ -22,7 +22,7 @@ const fn bug(mutation: Mutation, invariant: &'static str, seed: u64) -> PlantedB
 /// The planted bugs of each [`Mutation`], in the order of their numbers.
 pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::ReplyBeforeSync, "what was confirmed stays on disk", 0),
-    bug(Mutation::VoteBeforeSync, "one leader per term", 247),
+    bug(Mutation::VoteBeforeSync, "one leader per term", 87),
     bug(Mutation::ReadIndexKept, "a read shows each acknowledged write", 26),
     bug(Mutation::LocalReadForLinearizable, "versions never fall", 52),
     bug(Mutation::TruncatedBeforeDurable, "a node starts from what its disk kept", 0),
@@ -43,17 +43,17 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::FullDiskLeads, "progress while a leader's disk is full", 321),
     bug(Mutation::ScrubSkipsValues, "a replica that differs is healed", 6),
     bug(Mutation::BoundsIgnored, "a bucket stays near its bound", 106),
-    bug(Mutation::CommittedNotCompared, "progress after a disk was rolled back", 130),
+    bug(Mutation::CommittedNotCompared, "progress after a disk was rolled back", 43),
     bug(Mutation::NothingSetAside, "what the cluster has forgotten is set aside", 130),
     bug(Mutation::TakenPlacesGivenUp, "progress after healing", 1),
     bug(Mutation::OutsidersAreMet, "strangers are sent away", 9),
     bug(Mutation::PurgeSkipsBucket, "a purge leaves nothing behind", 24),
     bug(Mutation::RaisedEarly, "the cluster's format is one that all members speak", 9),
     bug(Mutation::RangeLeavesLast, ENTRIES, 0),
-    bug(Mutation::NoLeaderForForwarded, "acknowledged implies durable", 145),
+    bug(Mutation::NoLeaderForForwarded, "acknowledged implies durable", 47),
     bug(Mutation::LostStateLeads, "progress after stores were lost", 218),
     bug(Mutation::WatchSplitsVersion, "a watch returns every change once, in order", 1),
-    bug(Mutation::ReplacedBucketStays, "a replica remembers what its store holds", 3),
+    bug(Mutation::ReplacedBucketStays, "a replica remembers what its store holds", 17),
     bug(Mutation::InboxCountsOn, "a calm cluster comes to rest", 0),
     bug(Mutation::VersionsNotSkipped, CONTENTS, 0),
     bug(Mutation::PositionsMissInstallation, "a log is enough to remain a member", 30),
@@ -71,14 +71,14 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::HistoryOnlyFromMemory, "a watch of a history has no silent gap", 0),
     bug(Mutation::PastHasLaterKeys, CONTENTS, 0),
     bug(Mutation::RenewalIgnored, CONTENTS, 20),
-    bug(Mutation::LeaseLeavesKey, ENTRIES, 3),
+    bug(Mutation::LeaseLeavesKey, ENTRIES, 0),
     bug(Mutation::StoredEventsLackPrevious, "all watchers of a keyspace get the same events", 3),
     bug(Mutation::ReplacedCollectionStays, "each page belongs to a collection", 0),
-    bug(Mutation::TurnsIgnored, "blocked clients are served in their order", 0),
+    bug(Mutation::TurnsIgnored, "blocked clients are served in their order", 6),
     bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 0),
     bug(Mutation::BufferNotRead, "a collection has the elements of its model", 4),
     bug(Mutation::LargeWriteHalved, ENTRIES, 28),
-    bug(Mutation::FailedPredecessorIgnored, ENTRIES, 26),
+    bug(Mutation::FailedPredecessorIgnored, ENTRIES, 70),
 ];
 
 /// The bugs whose mutations a [`PlantedBug`] cannot name, each with its invariant and its seed.
@@ -102,12 +102,12 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::ImportRepeatsSteps, ENTRIES, 0),
     (ExtraMutation::DefaultTtlEvicted, ENTRIES, 8),
     (ExtraMutation::HeldLockAcquired, ENTRIES, 37),
-    (ExtraMutation::LockDelayIgnored, ENTRIES, 174),
+    (ExtraMutation::LockDelayIgnored, ENTRIES, 0),
     (ExtraMutation::RestartingVoterLeaves, "a leaving voter that restarts is not taken for dead", 8),
-    (ExtraMutation::ChangeNeedsNoQuorum, "a change of the voters leaves a quorum that has the data", 13),
+    (ExtraMutation::ChangeNeedsNoQuorum, "a change of the voters leaves a quorum that has the data", 31),
     (ExtraMutation::CopyRestoredByDefault, "a restore takes the fork of the original by default, or asks", 13),
     (ExtraMutation::DeletionsNotNoted, "an undelivered pop goes back unless its key was deleted", 13),
-    (ExtraMutation::CollectionsNotAged, CONTENTS, 3),
+    (ExtraMutation::CollectionsNotAged, CONTENTS, 0),
 ];
 
 /// A planted bug with a mutation of either type.
