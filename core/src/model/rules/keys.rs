@@ -12,7 +12,7 @@ use super::entries::LARGE_BYTES;
 use crate::archive::unfinished_buckets::is_unfinished;
 use crate::internal::{Content as Shown, Entry, Reply};
 use crate::knobs::Knob;
-use crate::limits::{DELETE_STEP_KEYS_MAX, EMPTYINGS_KEPT_MAX};
+use crate::limits::{DELETE_STEP_KEYS_MAX, EMPTYINGS_KEPT_MAX, TTL_MS_MAX};
 use crate::model::refusal::{Why, require};
 use crate::model::state::{Answer, Bucket, ChangeKind, Content, Event, Note, Value};
 use crate::name::{BucketName, KeyRange};
@@ -146,14 +146,15 @@ impl Model {
         }
     }
 
-    /// A read shows the time of a lease as the TTL of a key that will end with it.
+    /// A read shows the time of a lease as the TTL of a key that will end with it, up to the longest TTL of a key.
     pub(crate) fn entry_for_reads(&self, name: &BucketName, key: &Bytes, value: &Value) -> Entry {
         let ends_with_lease = value.lease != 0 && value.attributes.lock != Some(Behavior::Release);
         if !ends_with_lease {
             return self.entry(key, value);
         }
         let lease = self.keyspace(name).and_then(|keyspace| keyspace.leases.get(&value.lease));
-        self.entry(key, &Value { expiry_ms: Some(lease.map_or(0, |lease| lease.expiry_ms)), ..value.clone() })
+        let expiry_ms = lease.map_or(0, |lease| lease.expiry_ms).min(self.state.clock_ms + TTL_MS_MAX);
+        self.entry(key, &Value { expiry_ms: Some(expiry_ms), ..value.clone() })
     }
 
     pub(super) fn key_value(&self, key: &Bytes, value: &Value) -> KeyValue {
