@@ -116,7 +116,9 @@ export function open(main, signal) {
   );
   repeat(signal, EVERY_MS, async () => {
     // Keep the last data. The page shows a banner while the node does not answer.
-    const found = await get("v1/calls", { query: { limit: ROWS }, signal }).catch(() => null);
+    const found = await get("v1/calls", { query: { limit: ROWS }, signal }).catch((error) => {
+      if (error.status === 403) render(missing, `You may not see them: ${error.message}.`);
+    });
     if (!found) return;
     render(missing, found.missing.length > 0 && `No answer from ${list(found.missing)}.`);
     render(slowest, table(SLOW_COLUMNS, found.slowest, "No call took 10 ms or more."));
