@@ -80,7 +80,8 @@ impl Applier<'_> {
         let mut members = self.copy_members()?;
         let changed = members.change_access(change)?;
         changed.iter().for_each(|name| self.store_record(&members, name));
-        let reply = Reply::Put { applied: !changed.is_empty(), version: Version(members.changes()), previous: None };
+        let applied = !changed.is_empty() || change.restored_names().is_some();
+        let reply = Reply::Put { applied, version: Version(members.changes()), previous: None };
         self.store_members(NodeId(0), members).and(Ok(reply))
     }
 

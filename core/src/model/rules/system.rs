@@ -197,7 +197,7 @@ impl Cluster {
     }
 
     /// Replaces users and roles, if none has changed since the client read it. Returns whether it has
-    /// written a record.
+    /// written a record or restored names.
     fn change_access(&mut self, change: &AccessChange) -> Result<bool, Why> {
         let before = self.clone();
         let is_done = change.edits().all(|(name, _, record)| before.records.get(name) == record);
@@ -217,7 +217,7 @@ impl Cluster {
         }
         self.check_administrator(&before)?;
         self.changes += 1;
-        Ok(change.edits().next().is_some())
+        Ok(change.edits().next().is_some() || change.restored_names().is_some())
     }
 
     fn replace_record(&mut self, name: &RecordName, record: Option<Record>) -> Result<(), Why> {
