@@ -170,7 +170,8 @@ impl Model {
         );
         self.evict_sessions();
         let count = self.state.sessions.len();
-        self.insist(count <= SESSIONS_PER_GROUP_MAX, || format!("a group keeps {count} sessions"));
+        let next = self.choices.front().cloned();
+        self.insist(count <= SESSIONS_PER_GROUP_MAX, || format!("a group keeps {count} sessions before {next:?}"));
         Reply::SessionOpened { session }
     }
 
@@ -178,10 +179,12 @@ impl Model {
     fn evict_sessions(&mut self) {
         let needs_room =
             |model: &Model| model.state.sessions.len() > SESSIONS_PER_GROUP_MAX || model.has_large_replies();
-        while matches!(self.choices.front(), Some(Choice::SessionEvicted(_)))
+        // A session that a later command of the same entry opens cannot go yet.
+        while let Some(&Choice::SessionEvicted(id)) = self.choices.front()
+            && self.state.sessions.contains_key(&id)
             && needs_room(self)
-            && let Some(Choice::SessionEvicted(id)) = self.choices.pop_front()
         {
+            self.choices.pop_front();
             self.state.sessions.remove(&id);
         }
     }
