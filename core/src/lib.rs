@@ -67,6 +67,7 @@ pub mod error;
 pub mod executor;
 mod input;
 mod knobs;
+mod leader_balance;
 pub mod limits;
 pub mod log;
 pub mod machine;
@@ -80,6 +81,7 @@ pub mod placement;
 pub mod printable;
 pub mod protobuf_fields;
 pub mod raft;
+mod readiness;
 pub mod recovery;
 mod released;
 mod replica;
@@ -134,9 +136,11 @@ pub mod internal {
     pub use crate::raft::LEADER_PRIORITY_DEFAULT;
     pub use crate::raft::marks::{mark_heartbeat, take_heartbeat_mark};
     pub use crate::raft::message::forged_message;
+    pub use crate::readiness::NodeReadiness;
     pub use crate::released::WRITE_NAMES;
     pub use crate::released::{Reason, names_lost_directory};
     pub use crate::replica::lag::Lag;
+    pub use crate::replica::readiness::{Obstacle, ReplicaReadiness};
     pub use crate::replica::report::ReplicaReport;
     pub use crate::scheduler::cost::Cost;
     pub use crate::scheduler::storage::{StorageRequest, StorageSchedule};
@@ -176,6 +180,11 @@ pub mod internal {
     /// The importing state of buckets.
     pub mod replication {
         pub use crate::operation::replication::*;
+    }
+
+    /// Links through a third member.
+    pub mod route {
+        pub use crate::wire::route::*;
     }
 
     /// Continuous backups.

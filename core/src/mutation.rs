@@ -121,6 +121,10 @@ mutations! {
     CopyRestoredByDefault = 169, "a restore takes the fork that was written last, even if a copy has written it";
     DeletionsNotNoted = 170, "the element of an undelivered pop goes back into a list that was deleted since";
     CollectionsNotAged = 171, "a restore does not count the age of its archive against the TTLs of collections";
+    HeartbeatsWaitBehindData = 172, "a link has no flow control, so heartbeats wait behind large values";
+    HeardLeaderIsInReach = 173, "a replica that hears its leader counts as served, although it has no link to it";
+    UnsteadyLeaderStays = 174, "followers wait a whole election timeout for a leader whose links keep failing";
+    LinksNotRelayed = 175, "a node that cannot connect to a peer asks no other member to relay the link";
 }
 
 impl ExtraMutation {

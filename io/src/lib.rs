@@ -129,13 +129,14 @@ pub mod internal {
     pub use crate::node::key_counts::{KeyCount, recent_count};
     pub use crate::node::known_indexes::{Fingerprint, IndexSaver, IndexUse, KnownIndexes};
     pub use crate::node::program_state::state_of;
-    pub use crate::node::readiness::{Obstacle, ReplicaReadiness};
+    pub use crate::node::readiness::Contact;
     #[cfg(feature = "join")]
     pub use crate::node::rehearsal::rehearse_start;
     pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;
     pub use crate::released::{names_full_disk, remedy_in};
     pub use crate::runtime::stalls::ReadTime;
+    pub use drey_core::internal::{Obstacle, ReplicaReadiness};
 
     /// Returns the members, as far as a node knows them.
     pub fn members(node: &crate::NodeHandle) -> std::sync::Arc<drey_core::system::Members> {
@@ -154,7 +155,17 @@ pub mod internal {
 
     /// Returns which groups a node can serve now.
     pub fn readiness(node: &crate::NodeHandle) -> crate::Readiness {
-        node.shared.readiness.now(node.groups())
+        node.shared.readiness.now()
+    }
+
+    /// Returns how current a node's replica of a group is. This is cheap.
+    pub fn contact(node: &crate::NodeHandle, group: drey_core::GroupId) -> Contact {
+        node.shared.readiness.contact(group)
+    }
+
+    /// Returns the members that a node reaches only through another one, each with that relay.
+    pub fn relayed_members(node: &crate::NodeHandle) -> Vec<(drey_core::NodeId, drey_core::NodeId)> {
+        node.shared.routes.relayed().into_iter().collect()
     }
 
     /// Returns the replicas of a node that fulfill a condition, as of a moment ago. A node that stops has none.

@@ -299,6 +299,7 @@ impl ReadOp {
             | ReadOp::Policies { bucket }
             | ReadOp::Growing { bucket }
             | ReadOp::States { bucket, .. }
+            | ReadOp::KeptReply { bucket, .. }
             | ReadOp::Elements { bucket, .. }
             | ReadOp::Keyspace { bucket, .. } => Some(bucket),
             ReadOp::Changes { read, .. } | ReadOp::StoredChanges(read) => Some(&read.bucket),
@@ -317,7 +318,11 @@ impl ReadOp {
     fn reply_bytes_max(&self) -> usize {
         let least = match self {
             ReadOp::Get { .. } | ReadOp::Histories { .. } => 0,
-            ReadOp::ScanEnd { .. } | ReadOp::Members | ReadOp::ChangesEnd | ReadOp::States { .. } => 0,
+            ReadOp::ScanEnd { .. }
+            | ReadOp::Members
+            | ReadOp::ChangesEnd
+            | ReadOp::States { .. }
+            | ReadOp::KeptReply { .. } => 0,
             ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => 0,
             ReadOp::GetMany { keys, .. } | ReadOp::GetAt { keys, .. } => keys.len() * MISSING_KEY_BYTES,
             ReadOp::Keyspace { read, .. } if read.is_small() => 0,

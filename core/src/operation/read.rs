@@ -154,6 +154,14 @@ pub enum ReadOp {
         /// The bucket.
         bucket: BucketName,
     },
+    /// Returns the reply that the group keeps for a write that has succeeded, or else [`Reply::Done`]. Only a leader
+    /// asks this, of its own store.
+    KeptReply {
+        /// The bucket of the write.
+        bucket: BucketName,
+        /// The id of the write.
+        id: super::WriteId,
+    },
     /// Describes all aspects of buckets. Returns [`Reply::States`]. Only older members send the next four reads.
     States {
         /// The bucket, which need not exist.

@@ -48,6 +48,7 @@ fn of_read(read: &ReadOp) -> Vec<KeyRange> {
         | ReadOp::Histories { .. }
         | ReadOp::Functions { .. }
         | ReadOp::States { .. }
+        | ReadOp::KeptReply { .. }
         | ReadOp::Imports { .. }
         | ReadOp::Policies { .. }
         | ReadOp::Protected { .. }

@@ -6,6 +6,7 @@
 //! - A heartbeat has the group's commit index if the follower lacks that entry. Raft's own field
 //!   stops at the end of the follower's log, so a follower could not tell that it is behind.
 //! - A response has the [`LeaderRank`] of its sender, unless that is the default.
+//! - The field `reject` of a heartbeat says that the leader has just missed its quorum for a moment.
 
 use raft::eraftpb::MessageType;
 
@@ -23,7 +24,7 @@ const HAS_JOINED: u64 = 1 << 10;
 /// How suitable a member is as a leader. Leadership moves to the members with the highest rank.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LeaderRank {
-    /// Its disk is not slow, and its replica is not stalled. This outweighs any priority.
+    /// Its disk is not slow, its replica is not stalled, and its links are steady. This outweighs any priority.
     pub is_healthy: bool,
     /// Its node waits for no vote in any group.
     pub has_joined: bool,
@@ -37,10 +38,13 @@ impl Default for LeaderRank {
 }
 
 impl Message {
-    /// Adds the sender's commit index to a heartbeat, or its rank to the response to one.
-    pub(crate) fn annotate(&mut self, committed: LogIndex, rank: LeaderRank) {
+    /// Adds the sender's commit index and its recent gap to a heartbeat, or its rank to the response to one.
+    pub(crate) fn annotate(&mut self, committed: LogIndex, had_gap: bool, rank: LeaderRank) {
         match self.0.get_msg_type() {
-            MessageType::MsgHeartbeat if committed.0 > self.0.commit => self.0.index = committed.0,
+            MessageType::MsgHeartbeat => {
+                self.0.index = if committed.0 > self.0.commit { committed.0 } else { 0 };
+                self.0.reject = had_gap;
+            }
             MessageType::MsgHeartbeatResponse if rank != LeaderRank::default() => {
                 let health = if rank.is_healthy { IS_HEALTHY } else { 0 };
                 let joined = if rank.has_joined { HAS_JOINED } else { 0 };
@@ -48,6 +52,11 @@ impl Message {
             }
             _ => {}
         }
+    }
+
+    /// Returns whether this is the heartbeat of a leader that has just missed its quorum for a moment.
+    pub(crate) fn reports_gap(&self) -> bool {
+        self.0.reject && self.0.get_msg_type() == MessageType::MsgHeartbeat
     }
 
     /// Returns an index that the group has committed, if this message is from a leader.

@@ -11,7 +11,7 @@ use super::protobuf::{Encode, decode_message};
 use crate::machine::entry::{ENTRY_HEADER_BYTES, format_of};
 use crate::mutation::{Mutation, is_on};
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{NodeId, Term};
+use crate::types::{LogIndex, NodeId, Term};
 
 /// A message between two replicas. The guard checks it before Raft sees it.
 #[derive(Clone, PartialEq)]
@@ -131,6 +131,16 @@ impl Message {
     /// Whether it carries entries.
     pub(crate) fn has_entries(&self) -> bool {
         !self.0.entries.is_empty() && self.is_append()
+    }
+
+    /// Whether it must not overtake the appends before it: it is one, or announces a snapshot.
+    pub(crate) fn continues_log(&self) -> bool {
+        self.is_append() || self.is_snapshot()
+    }
+
+    /// Returns the entry that its entries follow, and their number, if it has any.
+    pub(crate) fn appended(&self) -> Option<(LogIndex, usize)> {
+        self.has_entries().then_some((LogIndex(self.0.index), self.0.entries.len()))
     }
 
     /// Whether it carries entries with more than a header. Those of a new term or of the clock have no more.

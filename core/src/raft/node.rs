@@ -302,6 +302,11 @@ impl RaftNode {
         self.adjust_election();
     }
 
+    /// Returns whether the leader is known to have committed an entry of its term. Before that, it tells no read index.
+    pub(crate) fn may_get_read_index(&self) -> bool {
+        self.raw.raft.commit_to_current_term()
+    }
+
     /// Drops entries up to `index` from memory.
     pub(crate) fn truncate(&mut self, index: LogIndex) {
         self.raw.raft.mut_store().truncate(index);

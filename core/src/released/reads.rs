@@ -81,6 +81,10 @@ pub enum ExtendedRead {
     States {
         is_of_group: bool,
     },
+    #[doc(hidden)]
+    KeptReply {
+        id: crate::operation::WriteId,
+    },
 }
 
 codec! {
@@ -99,6 +103,7 @@ codec! {
         11: Imports,
         12: Policies,
         13: States { is_of_group },
+        14: KeptReply { id },
     }
 }
 
@@ -142,6 +147,7 @@ mirror! {
         | typed::ReadOp::Policies { .. }
         | typed::ReadOp::Growing { .. }
         | typed::ReadOp::States { .. }
+        | typed::ReadOp::KeptReply { .. }
         | typed::ReadOp::Elements { .. }
         | typed::ReadOp::Keyspace { .. }) => {
             let (bucket, extended) = ExtendedRead::split(&read).expect("it is an extended read");
@@ -194,6 +200,7 @@ impl ExtendedRead {
             ExtendedRead::Protected => typed::ReadOp::Protected { bucket },
             ExtendedRead::Imports => typed::ReadOp::Imports { bucket },
             ExtendedRead::Policies => typed::ReadOp::Policies { bucket },
+            ExtendedRead::KeptReply { id } => typed::ReadOp::KeptReply { bucket, id },
             ExtendedRead::States { is_of_group } => typed::ReadOp::States { bucket, is_of_group },
             ExtendedRead::Growing => typed::ReadOp::Growing { bucket },
             ExtendedRead::Changes { read } => typed::ReadOp::StoredChanges(Box::new(ChangesRead { bucket, ..read })),
@@ -216,6 +223,7 @@ impl ExtendedRead {
             typed::ReadOp::Protected { .. } => ExtendedRead::Protected,
             typed::ReadOp::Imports { .. } => ExtendedRead::Imports,
             typed::ReadOp::Policies { .. } => ExtendedRead::Policies,
+            typed::ReadOp::KeptReply { id, .. } => ExtendedRead::KeptReply { id },
             typed::ReadOp::States { is_of_group, .. } => ExtendedRead::States { is_of_group },
             typed::ReadOp::Growing { .. } => ExtendedRead::Growing,
             typed::ReadOp::StoredChanges(read) => ExtendedRead::Changes { read: *read },

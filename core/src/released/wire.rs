@@ -107,7 +107,7 @@ impl FrameReader {
 
 impl Outbox {
     /// Adds an envelope to the last frame, or to a new one. Returns the frame's number on its link,
-    /// and the encoded envelope.
+    /// or 0 if the envelope waits for a later frame, and the encoded envelope.
     pub fn push(&mut self, envelope: &Envelope) -> Result<(u64, &[u8]), SendError> {
         self.add(&envelope.clone().into())
     }

@@ -33,6 +33,18 @@ impl Replica {
         self.raft.is_leader() && !self.raft.is_handing_over() && !self.reachability.leads_alone()
     }
 
+    /// Returns whether a write must wait, because the window of expensive ones or the pace has no room for it.
+    pub(crate) fn holds_back(&self, cost: Cost, now_ms: u64) -> bool {
+        let uncommitted_bytes = || self.raft.uncommitted_bytes() as usize + self.proposals.gathered_bytes();
+        (cost.is_expensive() && !self.window.has_room(now_ms))
+            || (cost.is_bulky() && !self.pace.has_room(uncommitted_bytes()))
+    }
+
+    /// Returns whether a write would be refused because its bucket is full.
+    pub(crate) fn exceeds_bound(&self, command: &Command) -> bool {
+        !self.bounds.is_empty() && check_bound(command, &self.bounds).is_err()
+    }
+
     /// Accepts or refuses a write, as leader. An accepted write is proposed at the end of the turn.
     pub(crate) fn write(&mut self, command: Command, cost: Cost, waiter: Waiter, turn: &mut Turn) {
         let mut write = Accepted { command, cost, receipts: Cow::Borrowed(NO_RECEIPTS), waiter };

@@ -54,6 +54,11 @@ impl LagDetector {
         }
     }
 
+    /// Returns for how long the replica has been stuck, if it is stalled.
+    pub(super) fn stalled_ms(&self, timing: &Timing) -> u64 {
+        if self.lag == Lag::Stalled { self.stuck_ticks * timing.tick_ms } else { 0 }
+    }
+
     fn is_leader_silent(&self, timing: &Timing) -> bool {
         self.leader_commit_ticks > timing.election_ticks as u64
     }

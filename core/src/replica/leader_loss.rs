@@ -1,5 +1,5 @@
-//! Elects a new leader quickly when the old one is known to be gone: its process has ended, or it
-//! has lost its majority and asks for pre-votes itself.
+//! Elects a new leader quickly when the old one is known to be gone: its process has ended, its
+//! links [keep failing](super::gaps), or it has lost its majority and asks for pre-votes itself.
 //!
 //! The members campaign one after the other, so that votes are not split. Each group has another
 //! order, so that the groups of a lost leader go to different members. Pre-votes keep a member with
@@ -69,6 +69,9 @@ impl Replica {
     /// Campaigns if the leader is lost and it is this member's turn.
     pub(super) fn replace_lost_leader(&mut self, turn: &mut Turn) {
         let tick_ms = turn.config.timing.tick_ms;
+        if let Some(leader) = self.reachability.gaps.take_given_up_leader() {
+            self.peer_gone(leader, turn.now.mono_ms);
+        }
         let Some(leader_loss) = &mut self.leader_loss else { return };
         if self.raft.leader().is_some() {
             self.leader_loss = None;

@@ -29,7 +29,9 @@ impl Replica {
     /// Returns the rank of this replica on a node with this rank.
     pub(crate) fn own_rank(&self, of_node: LeaderRank) -> LeaderRank {
         let is_stalled = self.lag.lag == Lag::Stalled && !is_on(Mutation::HangingDiskLeads);
-        LeaderRank { is_healthy: of_node.is_healthy && !is_stalled, ..of_node }
+        // A leader keeps its rank, because busy followers can be the cause of its gaps.
+        let is_unsteady = self.reachability.gaps.is_unsteady() && !self.raft.is_leader();
+        LeaderRank { is_healthy: of_node.is_healthy && !is_stalled && !is_unsteady, ..of_node }
     }
 
     /// As a leader: returns the rank of a follower, if it has answered a heartbeat.

@@ -17,6 +17,9 @@ impl Replica {
             if let Some(commit) = message.leader_commit() {
                 self.lag.hear(commit, &turn.config.timing);
             }
+            if message.reports_gap() {
+                self.reachability.gaps.leader_had_gap(&turn.config.timing);
+            }
             if let Some(rank) = message.sender_rank() {
                 self.hear_rank(from, rank);
             }
@@ -87,7 +90,8 @@ impl Replica {
     /// Sends a message of this replica's Raft node. The announcement of a snapshot waits until the
     /// peer has received the snapshot.
     pub(super) fn send_raft_message(&mut self, mut message: Message, turn: &mut Turn) {
-        message.annotate(self.raft.committed(), self.own_rank(turn.leader_rank));
+        let had_gap = self.reachability.gaps.has_recent_gap(&turn.config.timing);
+        message.annotate(self.raft.committed(), had_gap, self.own_rank(turn.leader_rank));
         let peer = message.to();
         if message.is_timeout_now() {
             self.role.hand_over(message.term());

@@ -18,10 +18,12 @@
 //! - [`leader_loss`] replaces a leader whose process is gone.
 //! - [`leadership_transfer`] transfers the leadership to another member.
 //! - [`reachability`] tells whether there is a leader in reach, and who relays requests otherwise.
+//!   [`gaps`] notices a leader whose links keep failing.
 //! - [`membership`] changes the group's voters and learners.
 //!
 //! State:
-//! - [`lag`] notices that it has stopped advancing. [`report`] describes it for the node.
+//! - [`lag`] notices that it has stopped advancing. [`readiness`] judges whether it can serve, and [`report`]
+//!   describes it for the node.
 //! - [`group_clock`] is the clock for times to live, [`clock_sync`] keeps it in sync.
 //! - [`scrub`] compares the states of the replicas, [`scrub_steps`] has the messages for it.
 //! - [`snapshot`] sends, receives and installs snapshots.
@@ -31,6 +33,7 @@ mod admission;
 mod apply;
 pub(crate) mod backlog;
 mod clock_sync;
+mod gaps;
 mod group_clock;
 pub(crate) mod lag;
 mod large_writes;
@@ -42,6 +45,7 @@ pub(crate) mod proposals;
 mod purge;
 mod reachability;
 pub(crate) mod read_index;
+pub(crate) mod readiness;
 mod reads;
 mod ready;
 pub(crate) mod report;
@@ -70,12 +74,14 @@ use crate::replica::proposals::Proposals;
 use crate::replica::purge::Purge;
 use crate::replica::reachability::Reachability;
 use crate::replica::read_index::Reads;
+use crate::replica::readiness::Progress;
 use crate::replica::ready::LogProgress;
 use crate::replica::role::Role;
 use crate::replica::scrub::Scrub;
 use crate::replica::snapshot::Snapshots;
 use crate::replica::snapshot::replacement::StateHealth;
 pub(crate) use crate::replica::turn::Turn;
+use crate::scheduler::pace::Pace;
 use crate::scheduler::window::Window;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 use std::sync::Arc;
@@ -99,6 +105,7 @@ pub(crate) struct Replica {
     pub reachability: Reachability,
     succession: Succession,
     lag: LagDetector,
+    readiness: Progress,
     membership: Membership,
     /// The buckets with a maximum size.
     bounds: Arc<BucketBounds>,
@@ -109,6 +116,7 @@ pub(crate) struct Replica {
     pub(crate) refused: RefusedCounts,
     proposals: Proposals,
     pub(crate) window: Window,
+    pace: Pace,
     log: LogProgress,
     store: StoreProgress,
     pub purge: Purge,
@@ -127,6 +135,7 @@ impl Replica {
     pub(crate) fn tick(&mut self, timing: &Timing) {
         let was_leader = self.raft.is_leader();
         self.raft.tick();
+        self.pace.tick();
         self.update_reachability(timing);
         if was_leader && !self.raft.is_leader() {
             // It has lost its majority. Its requests for pre-votes tell the members that still hear
@@ -147,6 +156,7 @@ impl Replica {
         self.confirm_configuration(turn);
         self.stamp_when_due(turn);
         self.ask_read_index(turn);
+        self.follow_catch_up(turn);
         self.continue_catching_up(turn);
         self.process_readies(turn);
         self.apply(turn);
@@ -174,7 +184,7 @@ impl Replica {
     pub(crate) fn status(&self, now_ms: u64) -> GroupStatus {
         GroupStatus {
             group: self.group,
-            leader: self.raft.leader(),
+            leader: self.known_leader(),
             term: self.raft.term(),
             committed: self.raft.committed(),
             applied: self.applied_index(),
@@ -208,6 +218,8 @@ impl Replica {
             reachability: _,
             succession: _,
             lag: _,
+            readiness: _,
+            pace: _,
             membership: _,
             bounds: _,
             nearly_full: _,

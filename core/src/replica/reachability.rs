@@ -6,10 +6,15 @@
 //! A single connection may be cut, too. If it is the one to the leader, the other members still
 //! reach the leader, and one of them relays requests. A relay also helps when this replica still
 //! hears a leader that has lost its majority: the others may have elected a new one.
+//!
+//! A message counts as a sign of life only if this node has a link to its sender. A link is closed when its frames are
+//! not acknowledged, so the two together are a round trip.
 
 use std::collections::BTreeSet;
 
 use crate::config::Timing;
+use crate::mutation::ExtraMutation;
+use crate::replica::gaps::Gaps;
 use crate::replica::{Replica, Turn};
 use crate::sorted::SortedMap;
 use crate::types::NodeId;
@@ -20,6 +25,8 @@ const HEARTBEATS_MISSED: u64 = 3;
 
 /// How long a leader that has refused a request gets no more requests.
 const REFUSAL_TICKS: u64 = 3;
+/// After so many election timeouts without a leader, an election is no longer the explanation.
+const ELECTION_TIMEOUTS_MAX: u64 = 4;
 
 /// The latest signs of life from the other members of a group.
 ///
@@ -46,6 +53,7 @@ pub(crate) struct Reachability {
     is_cut_off: bool,
     /// There is neither a leader nor a relay for requests.
     is_lost: bool,
+    pub(super) gaps: Gaps,
 }
 
 /// The state of Raft at a tick.
@@ -58,7 +66,7 @@ struct RaftView<'a> {
 
 impl Reachability {
     /// Notes that a member has sent something.
-    pub(crate) fn heard(&mut self, from: NodeId) {
+    fn heard(&mut self, from: NodeId) {
         self.heard.insert(from, self.ticks);
     }
 
@@ -76,6 +84,7 @@ impl Reachability {
         self.leads_alone = !self.is_led && view.leader == Some(view.own);
 
         let silent_ticks = self.ticks - self.led;
+        self.gaps.tick(view.leader, silent_ticks, timing);
         let election_ticks = timing.election_ticks as u64;
         let hears_quorum = self.hears_quorum(view, election_ticks);
         self.is_cut_off = !hears_quorum && silent_ticks >= election_ticks;
@@ -116,6 +125,22 @@ impl Reachability {
 
     pub(super) fn is_cut_off(&self) -> bool {
         self.is_cut_off
+    }
+
+    /// Returns whether this replica has a leader with a quorum, or reaches a quorum that may be electing one.
+    pub(super) fn is_in_touch(&self, timing: &Timing) -> bool {
+        let elections_ms = timing.leader_wait_ms.max(ELECTION_TIMEOUTS_MAX * timing.election_ms());
+        !self.is_cut_off && self.silent_ms(timing) < elections_ms
+    }
+
+    /// Returns the time since the last sign of a leader with a quorum, or 0 if one is in reach.
+    pub(super) fn silent_ms(&self, timing: &Timing) -> u64 {
+        if self.is_led { 0 } else { (self.ticks - self.led) * timing.tick_ms }
+    }
+
+    /// Returns whether a member has been silent for so long that it would get no requests as a leader.
+    pub(crate) fn is_silent(&self, member: NodeId, timing: &Timing) -> bool {
+        !self.is_heard(member, silent_ticks_max(timing))
     }
 
     /// Notes that a leader refused a request: it has lost its majority, or transfers its
@@ -184,6 +209,19 @@ impl Replica {
             // Raft would notice it up to an election timeout later. Callers would wait as long.
             self.raft.step_down();
         }
+    }
+
+    /// Notes a message from a peer. `is_linked` says whether this node can send to that peer.
+    pub(crate) fn hear(&mut self, from: NodeId, is_linked: bool) {
+        if is_linked || ExtraMutation::HeardLeaderIsInReach.is_on() {
+            self.reachability.heard(from);
+        }
+    }
+
+    /// Returns the leader, unless this replica is cut off. Raft itself never lets a read replica forget its leader.
+    pub(crate) fn known_leader(&self) -> Option<NodeId> {
+        let is_in_reach = |leader| !self.reachability.is_cut_off || self.reachability.is_heard(leader, 0);
+        self.raft.leader().filter(|leader| *leader == self.node || is_in_reach(*leader))
     }
 
     /// Asks the other voters for a sign of life while no leader is in reach: followers hear nothing

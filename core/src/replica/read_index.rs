@@ -2,13 +2,19 @@
 //! round is under way.
 //!
 //! Raft may drop a question without an answer: before the leader's first commit, or if a message is
-//! lost. So an unanswered round is repeated under a new context. An answer to the old context does
-//! not count, because it says nothing about writes that were acknowledged since.
+//! lost. So an unanswered round is repeated under a new context. An answer to the old context counts only for the
+//! reads that had begun before it, because it says nothing about writes that were acknowledged since. It must count for
+//! those, or no read would end on a link whose round trip is longer than the time between two questions.
+
+use std::collections::VecDeque;
 
 use crate::mutation::{Mutation, is_on};
 use crate::operation::typed::ReadOp;
 use crate::sorted::SortedMap;
 use crate::types::{GroupId, LogIndex, RequestId, Term};
+
+/// The most questions of a round whose answers still count.
+const QUESTIONS_MAX: usize = 16;
 
 /// A linearizable read that waits for its answer.
 #[derive(Debug, PartialEq)]
@@ -31,7 +37,8 @@ pub(super) struct Reads {
     stale: Vec<(RequestId, ReadOp)>,
     /// Linearizable reads that are not part of a round yet.
     new: Vec<WaitingRead>,
-    round: Option<Round>,
+    /// The questions of the round that is under way, the oldest first.
+    round: VecDeque<Question>,
     /// Reads that wait until the entry at their read index is applied.
     confirmed: SortedMap<LogIndex, Confirmed>,
     next_context: u128,
@@ -44,8 +51,8 @@ struct Confirmed {
     reads: Vec<WaitingRead>,
 }
 
-/// A question for the read index.
-struct Round {
+/// A question for the read index. Its answer is also for the reads of earlier questions.
+struct Question {
     context: u128,
     term: Term,
     asked_ms: u64,
@@ -59,12 +66,12 @@ impl Reads {
         // Rounds count in the low half. 2^32 rounds a second for a century do not reach the high
         // half.
         let next_context = (u128::from(node.rotate_left(32) ^ boot) << 64) | 1;
-        Reads { stale: Vec::new(), new: Vec::new(), round: None, confirmed: SortedMap::new(), next_context }
+        Reads { stale: Vec::new(), new: Vec::new(), round: VecDeque::new(), confirmed: SortedMap::new(), next_context }
     }
 
     /// Returns whether no linearizable read waits.
     pub(super) fn is_idle(&self) -> bool {
-        self.new.is_empty() && self.round.is_none() && self.confirmed.is_empty()
+        self.new.is_empty() && self.round.is_empty() && self.confirmed.is_empty()
     }
 
     /// Returns whether no read of any kind waits.
@@ -87,37 +94,58 @@ impl Reads {
     /// Returns the context for a question to Raft, if one is due: for a new round, or for the
     /// current one again.
     pub(super) fn ask(&mut self, now_ms: u64, term: Term, retry_ms: u64) -> Option<u128> {
-        match &mut self.round {
-            Some(round) if round.term == term && now_ms < round.asked_ms + retry_ms => return None,
-            // A repeated question also serves the reads that came since.
-            Some(round) => round.reads.append(&mut self.new),
-            None if self.new.is_empty() => return None,
-            None => {
-                let reads = std::mem::take(&mut self.new);
-                self.round = Some(Round { context: 0, term, asked_ms: now_ms, reads });
+        match self.round.back_mut() {
+            Some(last) if last.term == term && now_ms < last.asked_ms + retry_ms => return None,
+            Some(last) if is_on(Mutation::ReadIndexKept) => {
+                last.reads.append(&mut self.new);
+                (last.term, last.asked_ms) = (term, now_ms);
+                return Some(last.context);
             }
+            None if self.new.is_empty() => return None,
+            _ => {}
         }
-        let round = self.round.as_mut()?;
-        let keeps_context = is_on(Mutation::ReadIndexKept) && round.context != 0;
-        let next_context = if keeps_context { round.context } else { self.next_context };
-        (round.context, round.term, round.asked_ms) = (next_context, term, now_ms);
+        let mut reads = std::mem::take(&mut self.new);
+        if self.round.len() == QUESTIONS_MAX {
+            reads.extend(self.round.pop_front().into_iter().flat_map(|oldest| oldest.reads));
+        }
+        let context = self.take_context();
+        self.round.push_back(Question { context, term, asked_ms: now_ms, reads });
+        Some(context)
+    }
+
+    /// Returns a context that no other question has.
+    pub(super) fn take_context(&mut self) -> u128 {
         self.next_context += 1;
-        Some(round.context)
+        self.next_context
     }
 
     /// Returns whether a round is under way.
     pub(super) fn is_asking(&self) -> bool {
-        self.round.is_some()
+        !self.round.is_empty()
     }
 
     /// Takes Raft's answer: everything that was committed when it was asked is at or before
-    /// `index`. Returns whether this ended the round.
+    /// `index`. Returns whether it was the answer to one of the questions.
     pub(super) fn confirm(&mut self, context: u128, index: LogIndex, now_ms: u64) -> bool {
-        let Some(round) = self.round.take_if(|round| round.context == context) else { return false };
-        let confirmed = self.confirmed.entry(index);
-        let confirmed = confirmed.or_insert(Confirmed { since_ms: now_ms, reads: Vec::new() });
-        confirmed.reads.extend(round.reads);
+        let Some(answered) = self.round.iter().position(|question| question.context == context) else { return false };
+        let mut reads = self.round.drain(..=answered).flat_map(|question| question.reads).peekable();
+        if reads.peek().is_some() {
+            self.confirmed
+                .entry(index)
+                .or_insert(Confirmed { since_ms: now_ms, reads: Vec::new() })
+                .reads
+                .extend(reads);
+        } else {
+            drop(reads);
+        }
+        self.end_empty_round();
         true
+    }
+
+    fn end_empty_round(&mut self) {
+        if self.round.iter().all(|question| question.reads.is_empty()) {
+            self.round.clear();
+        }
     }
 
     /// Forgets reads that were answered at their deadline. Otherwise, the store would have to
@@ -125,10 +153,8 @@ impl Reads {
     pub(super) fn forget(&mut self, late: &[RequestId]) {
         let is_waited_for = |read: &WaitingRead| late.binary_search(&read.id).is_err();
         self.new.retain(is_waited_for);
-        if let Some(round) = &mut self.round {
-            round.reads.retain(is_waited_for);
-        }
-        self.round.take_if(|round| round.reads.is_empty());
+        self.round.iter_mut().for_each(|question| question.reads.retain(is_waited_for));
+        self.end_empty_round();
         self.confirmed.retain(|_, confirmed| {
             confirmed.reads.retain(is_waited_for);
             !confirmed.reads.is_empty()
@@ -139,7 +165,7 @@ impl Reads {
     /// known to be committed.
     pub(super) fn take_leaderless(&mut self, committed: LogIndex) -> Vec<WaitingRead> {
         let mut leaderless = std::mem::take(&mut self.new);
-        leaderless.extend(self.round.take().into_iter().flat_map(|round| round.reads));
+        leaderless.extend(self.round.drain(..).flat_map(|question| question.reads));
         leaderless.append(&mut self.take_behind(committed));
         leaderless
     }
@@ -259,17 +285,19 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_to_an_old_context_does_not_count() {
+    fn an_answer_to_an_old_context_does_not_count_for_a_later_read() {
         let mut reads = Reads::new(1, 2);
         reads.push(read(1));
         let old = reads.ask(0, Term(1), 100).expect("a round");
         let again = reads.ask(0, Term(2), 100).expect("a new term repeats the question");
+        reads.push(read(2));
         let late = reads.ask(100, Term(2), 100).expect("it is repeated after a while");
         for context in [old, again] {
             reads.confirm(context, LogIndex(1), 0);
-            assert!(reads.ready(LogIndex(9)).is_empty());
         }
+        assert_eq!(reads.ready(LogIndex(9)), [read(1)]);
         reads.confirm(late, LogIndex(1), 0);
-        assert_eq!(reads.ready(LogIndex(9)).len(), 1);
+        assert_eq!(reads.ready(LogIndex(9)), [read(2)]);
+        assert!(reads.is_idle());
     }
 }

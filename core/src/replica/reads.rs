@@ -1,6 +1,7 @@
 //! The steps of reads at a replica: it asks Raft for a read index, and has its store answer the
 //! reads that this index allows. It leaves reads that would wait for too long to its leader.
 
+use crate::error::Error;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::typed::ReadOp;
 use crate::output::{Output, ReadRound};
@@ -61,6 +62,11 @@ impl Replica {
             let refused = self.reads.take_stale();
             return turn.answers.extend(refused.into_iter().map(|(id, _)| (Waiter::Local(id), Err(error.clone()))));
         }
+        if self.waits_for_space(turn) {
+            let why = "the disk of this node is full, so it cannot begin to lead: free some space, or read stale data";
+            let refused = self.take_leaderless_reads().into_iter();
+            turn.answers.extend(refused.map(|read| (Waiter::Local(read.id), Err(Error::NotReady(why.to_owned())))));
+        }
         let mut reads = self.reads.take_stale();
         if self.knows_clock() && !self.is_stamp_overdue(turn.now) {
             reads.extend(self.reads.ready(self.applied_index()).into_iter().map(|read| (read.id, read.op)));
@@ -76,6 +82,14 @@ impl Replica {
         turn.out.push(Output::Storage(StorageJob::Read { group: self.group, reads, now_ms, clock_ms }));
     }
 
+    /// Returns whether this replica has elected itself, and its log has no room for its vote.
+    fn waits_for_space(&self, turn: &Turn) -> bool {
+        turn.disk_spaces.is_exhausted()
+            && turn.is_log_stalled()
+            && self.raft.is_leader()
+            && self.log.durable_term() < self.raft.term()
+    }
+
     /// Leaves reads to the leader that would wait for long here, or that this replica must not
     /// answer.
     fn leave_reads_to_leader(&mut self, turn: &mut Turn) {
@@ -86,7 +100,7 @@ impl Replica {
         // better, and then writes none.
         let is_stamp_missing = self.is_stamp_overdue(turn.now);
         // The store may be on the same disk as a stalled log.
-        let left = if self.refuses_reads().is_some() || turn.is_log_stalled() || is_stamp_missing {
+        let left = if self.lacks_state() || turn.is_log_stalled() || is_stamp_missing {
             self.reads.take_behind(LogIndex(0))
         } else {
             // A node must learn of a revoked token within a second.

@@ -115,6 +115,7 @@ impl Replica {
 
     fn process_ready(&mut self, ready: Ready, turn: &mut Turn) {
         for (context, index) in ready.read_indexes {
+            self.readiness.confirm(context, index);
             if self.reads.confirm(context, index, turn.now.mono_ms) {
                 turn.read_rounds.push(ReadRound::Confirmed(self.group, index));
             }
@@ -158,6 +159,7 @@ impl Replica {
         self.log.await_sync(ready.number, entry_bytes, waiting);
         for mut entry in ready.committed {
             entry.wants_replies = self.committed(entry.index, entry.term, turn);
+            self.pace.committed(entry.commands.len());
             self.store.committed(entry);
         }
         if let Some(configuration) = ready.configuration {

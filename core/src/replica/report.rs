@@ -1,5 +1,6 @@
 //! What a node needs to know about a replica to decide whether it is ready, and whether a member can stop.
 
+use crate::config::Timing;
 use crate::replica::Replica;
 use crate::replica::lag::Lag;
 use crate::types::{GroupId, LogIndex, NodeId};
@@ -13,6 +14,10 @@ pub struct ReplicaReport {
     pub has_leader: bool,
     /// Whether it has reached no quorum for an election timeout.
     pub is_cut_off: bool,
+    /// Whether it has a leader with a quorum, or reaches a quorum that may be electing one.
+    pub is_in_touch: bool,
+    /// For how long it has had no leader in reach, or has been stalled, in milliseconds.
+    pub missed_ms: u64,
     /// If it leads: the last entry of its log.
     pub led_until: Option<LogIndex>,
     /// The last entry that it has applied.
@@ -36,15 +41,17 @@ pub struct ReplicaReport {
 }
 
 impl Replica {
-    pub(crate) fn report(&self, will_vote: bool) -> ReplicaReport {
+    pub(crate) fn report(&self, will_vote: bool, timing: &Timing) -> ReplicaReport {
         let configuration = self.raft.configuration();
         ReplicaReport {
             group: self.group,
-            has_leader: self.raft.leader().is_some(),
+            has_leader: self.known_leader().is_some(),
+            is_in_touch: self.reachability.is_in_touch(timing),
+            missed_ms: self.reachability.silent_ms(timing).max(self.lag.stalled_ms(timing)),
             is_cut_off: self.reachability.is_cut_off(),
             led_until: self.raft.is_leader().then(|| self.raft.last_index()),
             applied: self.applied_index(),
-            lacks_state: self.applied_index() == LogIndex(0) || self.refuses_reads().is_some(),
+            lacks_state: self.lacks_state(),
             lacks_entries: self.lacks_entries(),
             lag: self.lag.lag,
             awaits_vote: will_vote && !configuration.steady_voters().contains(&self.node),

@@ -12,6 +12,7 @@ use crate::replica::proposals::Proposals;
 use crate::replica::purge::Purge;
 use crate::replica::reachability::Reachability;
 use crate::replica::read_index::Reads;
+use crate::replica::readiness::Progress;
 use crate::replica::ready::LogProgress;
 use crate::replica::role::Role;
 use crate::replica::scrub::Scrub;
@@ -59,6 +60,7 @@ impl Replica {
         let proposals = Proposals::new(entry_bytes_max(config), highest_format(&state.entries));
         state.checkpoint_records(group).into_iter().for_each(|record| log.push(record));
         let membership = Membership::recovered(configuration.steady_voters(), &config.founders);
+        let readiness = Progress::at_start(stored.index <= INITIAL_LOG_POSITION.0 && state.entries.is_empty());
         let raft = RaftNode::new(RaftConfig {
             hard_state: state.hard_state,
             truncated: state.truncated,
@@ -76,6 +78,8 @@ impl Replica {
             reachability: Reachability::default(),
             succession: Default::default(),
             lag: Default::default(),
+            readiness,
+            pace: Default::default(),
             membership,
             bounds: Default::default(),
             nearly_full: Vec::new(),

@@ -7,6 +7,8 @@ use crate::operation::replication::ReplicationStep;
 use crate::operation::typed::{Command, Write};
 use crate::small_limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
 
+const BULKY_BYTES_MIN: usize = 32 << 10;
+
 /// What is known about the work and the memory of a command before it is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
@@ -69,6 +71,16 @@ impl Cost {
     /// and the other groups of its shard continue while it is applied.
     pub fn is_expensive(self) -> bool {
         self.depends_on_data || self.items > BATCH_OPS_MAX || self.is_large()
+    }
+
+    /// Returns whether a slow link needs noticeable time for it. Such a write follows the [pace](super::pace).
+    pub fn is_bulky(self) -> bool {
+        self.bytes > Knob::LinkWindowBytes.or(BULKY_BYTES_MIN)
+    }
+
+    /// Returns whether it takes turns with the writes of other buckets, if it has to wait at the leader.
+    pub(crate) fn takes_turns(self) -> bool {
+        self.is_expensive() || self.is_bulky()
     }
 
     /// Returns whether a copy of it would hold up a shard.

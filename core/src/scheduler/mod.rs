@@ -6,6 +6,7 @@
 //! - [`storage`] orders the jobs of a shard's store.
 
 pub(crate) mod cost;
+pub(crate) mod pace;
 pub(crate) mod queue;
 pub(crate) mod storage;
 pub(crate) mod window;

@@ -1,5 +1,5 @@
-//! The expensive writes that wait because the [window](super::window) of their leader is full. The buckets of a
-//! group are served round-robin.
+//! The expensive writes that wait because the [window](super::window) of their leader is full, and the bulky ones that
+//! wait for its [pace](super::pace). The buckets of a group are served round-robin.
 //!
 //! These writes are not accepted yet, so others may overtake them. Those of the same session do not, because
 //! a session can have only so many writes after its oldest unanswered one.
@@ -25,11 +25,12 @@ const OVERHEAD_BYTES: usize = 128;
 #[derive(Default)]
 pub(crate) struct Queue {
     turns: VecDeque<BucketName>,
-    /// Whether the first bucket has sent an expensive write in its turn.
+    /// Whether the first bucket has sent an expensive or bulky write in its turn.
     is_turn_used: bool,
     by_bucket: SortedMap<BucketName, OfBucket>,
     /// The memory of the writes that are not large, and of those that are. One large write must not displace all others.
     pub bytes: [usize; 2],
+    bulky_writes: usize,
 }
 
 #[derive(Default)]
@@ -41,7 +42,7 @@ struct OfBucket {
 
 /// The parts of a [`WriteId`] that all attempts of one write share.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Identity {
+pub(crate) struct Identity {
     session: u64,
     sequence: u64,
     /// Two owners can use the same idempotency key.
@@ -49,7 +50,7 @@ struct Identity {
 }
 
 impl Identity {
-    fn of(id: WriteId) -> Identity {
+    pub(crate) fn of(id: WriteId) -> Identity {
         Identity { session: id.session, sequence: id.sequence, key_owner: id.key_owner() }
     }
 }
@@ -60,6 +61,8 @@ pub(crate) struct Queued {
     id: Option<Identity>,
     /// A cheap write waits only because of its session.
     pub cost: Cost,
+    /// Whether an earlier attempt of the same write has had its turn.
+    pub follows_attempt: bool,
     form: Form,
 }
 
@@ -88,7 +91,12 @@ impl Queue {
         self.turns.is_empty()
     }
 
-    pub(crate) fn has_session_of(&self, command: &Command) -> bool {
+    /// Returns whether a new write must not overtake those that wait.
+    pub(crate) fn comes_before(&self, command: &Command, cost: Cost) -> bool {
+        cost.is_expensive() || (cost.is_bulky() && self.bulky_writes > 0) || self.has_session_of(command)
+    }
+
+    fn has_session_of(&self, command: &Command) -> bool {
         let of_bucket = command.id.zip(self.by_bucket.get(&command.bucket));
         of_bucket.is_some_and(|(id, of_bucket)| {
             let first = Identity { session: id.session, sequence: 0, key_owner: None };
@@ -109,6 +117,7 @@ impl Queue {
         }
         of_bucket.repeats.extend(id.map(|id| (id, VecDeque::new())));
         self.bytes[usize::from(cost.is_large())] += memory_of(cost);
+        self.bulky_writes += usize::from(cost.is_bulky());
         let form = if cost.is_large() {
             Form::Large(Arc::new(command))
         } else {
@@ -116,7 +125,7 @@ impl Queue {
             command.encode(&mut encoded);
             Form::Encoded(encoded.into())
         };
-        of_bucket.writes.push_back(Queued { request, id, cost, form });
+        of_bucket.writes.push_back(Queued { request, id, cost, follows_attempt: false, form });
     }
 
     /// Takes the next write, if it may go. A bucket's turn lasts until its second expensive write. A write
@@ -130,15 +139,18 @@ impl Queue {
         let of_bucket = self.by_bucket.get_mut(bucket)?;
         let write = of_bucket.writes.pop_front_if(|write| may_go(bucket, write))?;
         self.bytes[0] -= OVERHEAD_BYTES;
+        let is_wanted = is_wanted(write.request);
         if let Some(request) = write.id.and_then(|id| of_bucket.repeats.get_mut(&id)?.pop_front()) {
-            of_bucket.writes.push_front(Queued { request, ..write.clone() });
+            let follows_attempt = write.follows_attempt || is_wanted;
+            of_bucket.writes.push_front(Queued { request, follows_attempt, ..write.clone() });
         } else {
             self.bytes[usize::from(write.cost.is_large())] -= memory_of(write.cost);
+            self.bulky_writes -= usize::from(write.cost.is_bulky());
             write.id.and_then(|id| of_bucket.repeats.remove(&id));
         }
-        self.is_turn_used |= write.cost.is_expensive() && is_wanted(write.request);
+        self.is_turn_used |= write.cost.takes_turns() && is_wanted;
         match of_bucket.writes.front() {
-            Some(next) if !next.cost.is_expensive() || !self.is_turn_used => return Some(write),
+            Some(next) if !next.cost.takes_turns() || !self.is_turn_used => return Some(write),
             Some(_) => self.turns.rotate_left(1),
             None => {
                 self.by_bucket.remove(bucket);

@@ -63,8 +63,7 @@ impl Shard {
             return Err(Error::NotReady(format!("group {group} is not on shard {}", self.config.shard)));
         }
         let until_ms = now.mono_ms + self.config.timing.leader_wait_ms;
-        self.requests
-            .insert(id, Pending { deadline_ms, stage: Stage::Leader { group, command, until_ms }, forwarder: None });
+        self.requests.insert(id, Pending::new(deadline_ms, Stage::Leader { group, command, until_ms }));
         Ok(())
     }
 
@@ -90,8 +89,11 @@ impl Shard {
         let (linked, timing) = (&self.peers_up, &self.config.timing);
         let leader = self.replicas.get(&group).and_then(|replica| replica.route_to_leader(linked, timing, false));
         let cost = Cost::of(&command);
-        let waits = self.is_fenced(group, &command) || self.must_queue(now, group, &command, cost);
+        let waits = self.is_fenced(group, &command)
+            || self.must_queue(now, group, &command, cost)
+            || self.needs_lookup(group, &command, cost);
         if leader.is_none_or(|leader| leader == forwarder.peer) && !waits {
+            self.retries.accept(group, &command, cost);
             return self.with_replica(now, group, out, |replica, turn| replica.write(command, cost, waiter, turn));
         }
         if let Err(error) = self.check_request_limit() {
@@ -106,6 +108,7 @@ impl Shard {
 
     /// Brings the waiting writes to their group's leader, on this node or on a peer.
     pub(super) fn send_to_leaders(&mut self, now: Tick, out: &mut Vec<Output>) {
+        self.release_retries();
         let mut waiting = self.requests.take_leaderless();
         waiting.retain(|&id| !self.send_to_leader(now, id, out));
         self.requests.keep_leaderless(waiting);
@@ -115,7 +118,9 @@ impl Shard {
     /// Returns whether the write no longer waits for a leader.
     pub(super) fn send_to_leader(&mut self, now: Tick, id: RequestId, out: &mut Vec<Output>) -> bool {
         // Without a pending request, the write has been answered.
-        let Some(&Pending { stage: Stage::Leader { group, ref command, .. }, .. }) = self.requests.get(id) else {
+        let Some(&Pending { stage: Stage::Leader { group, ref command, .. }, is_looked_up, .. }) =
+            self.requests.get(id)
+        else {
             return true;
         };
         let Some(replica) = self.replicas.get(&group) else { return true };
@@ -125,6 +130,11 @@ impl Shard {
         }
         // A leader refuses writes while it transfers its leadership, so they wait for the next one.
         let leads = replica.takes_writes();
+        let cost = if leads { Cost::of(command) } else { Cost::default() };
+        if leads && !is_looked_up && self.needs_lookup(group, command, cost) {
+            self.look_up(id);
+            return true;
+        }
         // They also wait if this node's disk space is low, and another member can lead.
         let verdict = leads.then(|| self.disk_spaces.judge(command, self.config.node, || replica.raft.voters()));
         let is_fenced = self.is_fenced(group, command);
@@ -144,13 +154,15 @@ impl Shard {
             return true;
         };
         if leads {
-            let cost = Cost::of(&command);
             match self.preflight(now, &command) {
                 Err(error) => self.answers.push((Waiter::Local(id), Err(error))),
                 Ok(()) if self.must_queue(now, group, &command, cost) => self.queue_write(group, id, command, cost),
-                Ok(()) => self.with_replica(now, group, out, |replica, turn| {
-                    replica.write(command, cost, Waiter::Local(id), turn)
-                }),
+                Ok(()) => {
+                    self.retries.accept(group, &command, cost);
+                    self.with_replica(now, group, out, |replica, turn| {
+                        replica.write(command, cost, Waiter::Local(id), turn)
+                    });
+                }
             }
         } else if let Some(peer) = peer {
             let (forward, command) = (self.requests.forward(id), Arc::new(command));
@@ -171,6 +183,12 @@ impl Shard {
         let is_silent = |group: &GroupId, peer: NodeId| {
             replicas.get(group).is_some_and(|replica| !replica.reachability.is_heard_lately(peer, timing))
         };
+        let is_replaced = |group: &GroupId, peer: NodeId| {
+            replicas.get(group).is_some_and(|replica| {
+                replica.raft.leader().is_some_and(|leader| leader != peer)
+                    && replica.reachability.is_silent(peer, timing)
+            })
+        };
         // A silent peer may have proposed the write, and may still have a majority. A former leader
         // that is in reach has answered by now.
         let unanswered = if is_on(Mutation::NoLeaderForForwarded) { Error::NoLeader } else { Error::OutcomeUnknown };
@@ -180,6 +198,15 @@ impl Shard {
             let error = match &pending.stage {
                 Stage::Leader { group, .. } if is_lost(group) => Error::NoLeader,
                 Stage::Peer { group, peer, .. } if is_silent(group, *peer) => unanswered.clone(),
+                // The shard settles its own writes with the next leader, and need not wait for the former one.
+                Stage::Peer { group, peer, command, .. }
+                    if id >= RequestId::OWN
+                        && pending.forwarder.is_none()
+                        && command.id.is_some()
+                        && is_replaced(group, *peer) =>
+                {
+                    Error::OutcomeUnknown
+                }
                 Stage::ReadingAt { group, op, .. } if is_lost(group) && !op.continues_scan() => {
                     reads_at_peers.push(id);
                     continue;
@@ -252,6 +279,7 @@ impl Shard {
         let mut answers = mem::take(&mut self.answers);
         for (waiter, answer) in answers.drain(..) {
             match waiter {
+                Waiter::Local(id) if self.continue_after_lookup(id, &answer) => {}
                 Waiter::Local(id) => {
                     match self.requests.remove(id) {
                         Some(Pending { forwarder: Some(Forwarder { peer, group, forward }), .. }) => {

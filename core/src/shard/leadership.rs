@@ -5,13 +5,13 @@
 
 use crate::disk_space::DiskSpaceLevel;
 use crate::error::Error;
+use crate::leader_balance::{self, BALANCE_EVERY_MS, LeadershipOffer, LedGroup, SlowDisk};
 use crate::operation::GroupStatus;
 use crate::operation::typed::Reply;
 use crate::output::Output;
 use crate::raft::LeaderRank;
 use crate::replica::Replica;
 use crate::shard::Shard;
-use crate::shard::leader_balance::{self, BALANCE_EVERY_MS, LeadershipOffer, LedGroup, SlowDisk};
 use crate::sorted::SortedSet;
 use crate::types::{GroupId, NodeId, Tick};
 use crate::wire::envelope::{Body, Envelope};

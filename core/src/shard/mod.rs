@@ -11,11 +11,12 @@
 //!   results of the log and the store, and [`ticks`] lets time pass.
 //! - [`replicas`] knows which of them a turn must visit.
 //! - [`requests`] has the unanswered requests, [`watches`] those that wait for a change, and
-//!   [`queued_writes`] the expensive ones that wait for their turn.
+//!   [`queued_writes`] the expensive ones that wait for their turn. [`retries`] answers a write that was
+//!   applied before.
 //! - [`execution`] runs tasks, and repeats them after the loss of a leader.
 //! - The cluster's members: [`members`] learns them, [`known_members`] decides which source is
 //!   right, [`system_leader`] has the tasks of the system group's leader.
-//! - Leadership: [`leadership`] transfers it, [`leader_balance`] decides which member should lead.
+//! - Leadership: [`leadership`] transfers it, [`leader_balance`](crate::leader_balance) decides which member should lead.
 //! - Disks: [`disk_space`], [`disk_stall`], and [`log_retention`], which keeps the log short.
 //! - [`copies`] has what the replicas share to bring other members up to date.
 //! - [`scrub`] chooses the group whose replicas are compared next.
@@ -29,7 +30,6 @@ mod disk_stall;
 mod execution;
 mod forwarding;
 mod known_members;
-mod leader_balance;
 mod leadership;
 mod log_retention;
 mod members;
@@ -38,6 +38,7 @@ mod queued_writes;
 mod reads;
 mod replicas;
 mod requests;
+mod retries;
 mod scrub;
 pub(crate) mod start;
 mod status;
@@ -93,6 +94,7 @@ pub struct Shard {
     requests: Requests,
     requests_refused: u64,
     queues: SortedMap<GroupId, Queue>,
+    retries: retries::Retries,
     execution: execution::Execution,
     /// Writes are refused: see [`crate::operation::Operation::PauseWrites`].
     writes_paused: bool,

@@ -21,7 +21,7 @@ impl Shard {
         let Some(replica) = replicas.get_mut(&group) else {
             return turn.out.push(Output::Report(Event::MessageRejected(from, group, "no such group on this shard")));
         };
-        replica.reachability.heard(from);
+        replica.hear(from, turn.peers_up.contains(&from));
         match envelope.body {
             // For the replica.
             Body::Raft(message) => replica.receive_raft_message(from, message, turn),
@@ -63,7 +63,7 @@ impl Shard {
     pub(super) fn peer_up(&mut self, now: Tick, peer: NodeId, format: u16, out: &mut Vec<Output>) {
         self.formats.insert(peer, format);
         self.peers_up.insert(peer);
-        self.system_leader.absent_founders.remove(&peer);
+        self.system_leader.absent_founders.get_mut(&peer).into_iter().for_each(|last| *last = Some(format));
         // The members may have changed while there was no link. Only those from this node's own
         // state are passed on.
         if let Some(members) = self.members.as_ref().filter(|members| !members.has_unconfirmed())

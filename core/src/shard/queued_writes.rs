@@ -1,4 +1,4 @@
-//! Puts expensive writes into the [queue](crate::scheduler::queue) of their group, and takes them out in their turn.
+//! Puts expensive and bulky writes into the [queue](crate::scheduler::queue) of their group, and takes them out in their turn.
 
 use crate::error::Error;
 use crate::operation::typed::Command;
@@ -15,9 +15,9 @@ impl Shard {
     pub(super) fn must_queue(&self, now: Tick, group: GroupId, command: &Command, cost: Cost) -> bool {
         let queue = self.queues.get(&group);
         self.replicas.get(&group).is_some_and(|replica| {
-            (queue.is_some() || !replica.window.has_room(now.mono_ms))
-                && replica.takes_writes()
-                && (cost.is_expensive() || queue.is_some_and(|queue| queue.has_session_of(command)))
+            let must_wait =
+                replica.holds_back(cost, now.mono_ms) || queue.is_some_and(|it| it.comes_before(command, cost));
+            must_wait && replica.takes_writes()
         })
     }
 
@@ -27,7 +27,7 @@ impl Shard {
         let all_bytes = self.queues.values().map(|queue| queue.bytes[class]).sum();
         let queue = self.queues.entry(group).or_default();
         if self.backlog.refuses_queueing(all_bytes, queue.bytes[class]) {
-            let why = format!("too many large batches and deletions of ranges are waiting in group {group}");
+            let why = format!("too many large writes and deletions of ranges are waiting in group {group}");
             return self.answers.push((Waiter::Local(request), Err(Error::Overloaded(why))));
         }
         queue.push(request, command, cost);
@@ -40,10 +40,9 @@ impl Shard {
             let Some(mut queue) = self.queues.remove(&group) else { continue };
             while let Some(replica) = self.replicas.get(&group) {
                 let leads = replica.takes_writes();
-                let has_room = replica.window.has_room(now.mono_ms);
                 // A bucket keeps its turn during a fence. Otherwise, its scripts could starve it.
                 let may_go = |bucket: &_, write: &Queued| {
-                    !leads || ((has_room || !write.cost.is_expensive()) && !self.has_fence(replica, bucket))
+                    !leads || (!replica.holds_back(write.cost, now.mono_ms) && !self.has_fence(replica, bucket))
                 };
                 let Some(write) = queue.pop_if(|id| self.requests.is_wanted(id, now.mono_ms), may_go) else { break };
                 if self.requests.is_wanted(write.request, now.mono_ms) {
@@ -62,6 +61,7 @@ impl Shard {
     fn release_write(&mut self, now: Tick, group: GroupId, leads: bool, write: Queued, out: &mut Vec<Output>) {
         let id = write.request;
         let pending = self.requests.get_mut(id).expect("the write is wanted");
+        pending.is_looked_up &= !write.follows_attempt;
         // A peer finds the next leader itself, because this node may be about to stop.
         let command = if !leads && pending.forwarder.is_some() { Err(Error::NoLeader) } else { write.into_command() };
         let command = match command {

@@ -4,6 +4,8 @@
 //! entries that it waits for do not arrive (the disk is full), if they take longer than an election
 //! (the disk is slow or stalled), or if this replica's state is wrong. The leader treats it like a
 //! read of its own clients, but never sends it to another member.
+//!
+//! A replica that has never had the data treats a local read as a linearizable one.
 
 use std::mem;
 use std::ops::ControlFlow;
@@ -15,6 +17,7 @@ use crate::name::KeyRange;
 use crate::operation::ReadMode;
 use crate::operation::typed::{Page, ReadOp, Reply};
 use crate::output::Output;
+use crate::placement::SYSTEM_GROUP;
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ReadForLeader, WaitingRead};
 use crate::shard::Shard;
@@ -70,7 +73,8 @@ impl Shard {
         }
         let stage =
             if is_watch { Stage::Watching { group, next: None, progress: Progress::OfGroup } } else { Stage::Reading };
-        let pending = Pending { deadline_ms, stage, forwarder: None };
+        let is_local_read = mode != ReadMode::Linearizable && !op.continues_scan();
+        let pending = Pending { is_local_read, ..Pending::new(deadline_ms, stage) };
         if let Some(peer) = op.view_at() {
             self.requests.insert(id, pending);
             if self.peers_up.contains(&peer) {
@@ -81,7 +85,11 @@ impl Shard {
             return Ok(());
         }
         self.requests.insert(id, pending);
-        match mode {
+        // The node's own questions and its watches are about this replica, whatever it has.
+        let is_about_replica = is_watch
+            || group == SYSTEM_GROUP
+            || matches!(op, ReadOp::ChangesEnd | ReadOp::States { is_of_group: true, .. });
+        match if replica.confirms_local_reads() && !is_about_replica { ReadMode::Linearizable } else { mode } {
             ReadMode::Linearizable if !op.continues_scan() && !is_on(Mutation::LocalReadForLinearizable) => {
                 replica.read_linearizable(WaitingRead { id, op, stays: false });
             }
@@ -174,7 +182,12 @@ impl Shard {
 
     /// Takes a peer's answer to a read.
     pub(super) fn read_answered(&mut self, from: NodeId, group: GroupId, id: RequestId, reply: Result<Reply, Error>) {
-        let Some(Stage::ReadingAt { op, .. }) = self.requests.get(id).map(|pending| &pending.stage) else { return };
+        let Some(Pending { stage: Stage::ReadingAt { op, .. }, is_local_read, .. }) = self.requests.get(id) else {
+            return;
+        };
+        if *is_local_read && let Some(replica) = self.replicas.get_mut(&group) {
+            replica.note_local_read_at_peer();
+        }
         let continues_scan = op.continues_scan();
         let mut reply = reply.map(|reply| match reply {
             Reply::TooLarge { bytes, .. } => Reply::TooLarge { bytes, read: Box::new(op.clone()) },
@@ -243,7 +256,7 @@ fn format_of(read: &ReadOp) -> u16 {
     match read {
         ReadOp::Functions { .. } | ReadOp::Protected { .. } | ReadOp::Growing { .. } => FORMAT_WITH_BOUNDS,
         ReadOp::Imports { .. } | ReadOp::Policies { .. } => FORMAT_WITH_FORKS,
-        ReadOp::States { .. } => FORMAT_WITH_BUCKET_STATES,
+        ReadOp::States { .. } | ReadOp::KeptReply { .. } => FORMAT_WITH_BUCKET_STATES,
         ReadOp::Elements { .. } => FORMAT_WITH_COLLECTIONS,
         ReadOp::Keyspace { .. } => FORMAT_WITH_KEYSPACES,
         ReadOp::GetAt { .. }

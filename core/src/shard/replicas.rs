@@ -37,6 +37,11 @@ impl Replicas {
         self.by_group.values_mut()
     }
 
+    /// Pairs the replicas with one value each, for a function that gives them no work.
+    pub(super) fn judge_each<T, R>(&mut self, values: Vec<T>, judge: impl Fn(&mut Replica, T) -> R) -> Vec<R> {
+        self.by_group.values_mut().zip(values).map(|(replica, value)| judge(replica, value)).collect()
+    }
+
     /// Ends the turn of the active replicas, in the order of their groups.
     pub(super) fn finish(&mut self, turn: &mut Turn) {
         if std::mem::take(&mut self.are_all_active) {

@@ -12,6 +12,17 @@ pub(super) struct Pending {
     pub stage: Stage,
     /// The peer that has sent the request. `None` if it is from a client of this node.
     pub forwarder: Option<Forwarder>,
+    /// Whether the leader has found that a write is no [retry](super::retries).
+    pub is_looked_up: bool,
+    /// Whether it is a read for which the client would have accepted this node's own copy.
+    pub is_local_read: bool,
+}
+
+impl Pending {
+    /// Returns a request of this node.
+    pub(super) fn new(deadline_ms: u64, stage: Stage) -> Pending {
+        Pending { deadline_ms, stage, forwarder: None, is_looked_up: false, is_local_read: false }
+    }
 }
 
 /// A peer that has forwarded a request.
@@ -26,6 +37,8 @@ pub(super) struct Forwarder {
 pub(super) enum Stage {
     /// A write waits for its group's leader. Then it is forwarded or proposed.
     Leader { group: GroupId, command: Command, until_ms: u64 },
+    /// A write waits until its leader knows whether it is a retry.
+    LookingUp { group: GroupId, command: Command },
     /// A write waits for a peer's answer. If the peer did not propose the command, it is sent to
     /// another member.
     Peer { group: GroupId, command: Arc<Command>, peer: NodeId, forward: u64, sent_ms: u64, until_ms: u64 },
@@ -115,12 +128,12 @@ impl Requests {
 
     /// Adds a peer's request, with an id of this shard.
     pub(super) fn insert_of_peer(&mut self, forwarder: Forwarder, deadline_ms: u64, stage: Stage) -> RequestId {
-        self.insert_with_own_id(Pending { deadline_ms, stage, forwarder: Some(forwarder) })
+        self.insert_with_own_id(Pending { forwarder: Some(forwarder), ..Pending::new(deadline_ms, stage) })
     }
 
     /// Adds a request that the shard makes to itself.
     pub(super) fn insert_own(&mut self, deadline_ms: u64, stage: Stage) -> RequestId {
-        self.insert_with_own_id(Pending { deadline_ms, stage, forwarder: None })
+        self.insert_with_own_id(Pending::new(deadline_ms, stage))
     }
 
     fn insert_with_own_id(&mut self, pending: Pending) -> RequestId {

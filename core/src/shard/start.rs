@@ -183,6 +183,7 @@ impl Shard {
             reads_for_leaders: Vec::new(),
             read_rounds: Vec::new(),
             appended: Vec::new(),
+            retries: Default::default(),
             execution: Default::default(),
             config,
         })

@@ -5,6 +5,7 @@ use crate::operation::{GroupStatus, LimitStatus, ShardStatus};
 use crate::placement::SYSTEM_GROUP;
 use crate::raft::Configuration;
 use crate::replica::Replica;
+use crate::replica::readiness::ReplicaReadiness;
 use crate::replica::report::ReplicaReport;
 use crate::shard::Shard;
 use crate::types::{GroupId, LogIndex, NodeId, Term, Version};
@@ -52,9 +53,17 @@ impl Shard {
         self.replicas.values().all(Replica::has_applied_all).then_some(false)
     }
 
+    /// Judges all replicas. The caller does this several times a second.
+    #[doc(hidden)]
+    pub fn judge_replicas(&mut self, now_ms: u64) -> Vec<ReplicaReadiness> {
+        let has_current_members = self.has_current_members();
+        let reports = self.reports();
+        self.replicas.judge_each(reports, |replica, report| replica.judge(report, has_current_members, now_ms))
+    }
+
     /// The groups whose leader this shard knows.
     pub fn led_groups(&self) -> impl Iterator<Item = GroupId> {
-        self.replicas.iter().filter(|(_, replica)| replica.raft.leader().is_some()).map(|(group, _)| *group)
+        self.replicas.iter().filter(|(_, replica)| replica.known_leader().is_some()).map(|(group, _)| *group)
     }
 
     /// Describes all replicas.
@@ -62,7 +71,7 @@ impl Shard {
     pub fn reports(&self) -> Vec<ReplicaReport> {
         let will_vote =
             self.members.as_ref().is_none_or(|members| members.will_vote(self.config.node, self.config.voters_max));
-        self.replicas.values().map(|replica| replica.report(will_vote)).collect()
+        self.replicas.values().map(|replica| replica.report(will_vote, &self.config.timing)).collect()
     }
 
     /// The status of one group.

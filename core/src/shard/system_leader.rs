@@ -11,6 +11,7 @@ use crate::replica::Replica;
 use crate::replica::proposals::Waiter;
 use crate::scheduler::cost::Cost;
 use crate::shard::Shard;
+use crate::sorted::SortedMap;
 use crate::system::pending_members::{self, PendingMembers};
 use crate::system::{SystemWrite, format_upgrade, preflight, votes};
 use crate::types::{Incarnation, NodeId, Tick};
@@ -25,8 +26,8 @@ const PROPOSE_AGAIN_MS: u64 = 2_000;
 pub(super) struct SystemLeader {
     /// The new members that have not started yet.
     pending_members: PendingMembers,
-    /// The founders that this node has never met.
-    pub(super) absent_founders: BTreeSet<NodeId>,
+    /// The founders that a new cluster does not wait for, each with the format of its last link.
+    pub(super) absent_founders: SortedMap<NodeId, Option<u16>>,
     /// When it last proposed to raise the cluster's format.
     raised_ms: Option<u64>,
     /// When it last proposed to give a member a vote, and after how many changes of the members.
@@ -34,10 +35,10 @@ pub(super) struct SystemLeader {
 }
 
 impl Shard {
-    /// Names the founders that this node has never met, before the first input. A new cluster
-    /// raises its format without them.
+    /// Names the founders that cannot have data of a version before format 6, such as those that this node has never
+    /// met, before the first input. A new cluster raises its format without them.
     pub fn set_absent_founders(&mut self, founders: BTreeSet<NodeId>) {
-        self.system_leader.absent_founders = founders;
+        self.system_leader.absent_founders = founders.into_iter().map(|founder| (founder, None)).collect();
     }
 
     /// Removes a new member that has not started in time.

@@ -13,6 +13,7 @@ impl Shard {
             replicas,
             requests,
             queues,
+            retries,
             execution,
             writes_paused,
             transfers,
@@ -50,6 +51,7 @@ impl Shard {
         let own = [
             ("requests", requests.is_idle()),
             ("queued writes", queues.is_empty()),
+            ("attempts of writes", retries.is_idle()),
             ("paused writes", !writes_paused),
             ("places for snapshots", transfers.is_idle()),
             ("news of members", members_to_tell.is_none()),

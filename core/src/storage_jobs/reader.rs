@@ -226,7 +226,7 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
 fn is_small(read: &ReadOp) -> bool {
     match read {
         ReadOp::Keyspace { read, .. } => read.is_small(),
-        ReadOp::Get { .. } | ReadOp::Members | ReadOp::States { .. } => true,
+        ReadOp::Get { .. } | ReadOp::Members | ReadOp::States { .. } | ReadOp::KeptReply { .. } => true,
         ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => true,
         ReadOp::GetMany { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
         _ => false,
@@ -260,6 +260,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         ReadOp::States { bucket, .. } => {
             Failure::split(catalog.state_of(store, bucket, clock_ms))?.map(|state| Reply::States(vec![state]))
         }
+        ReadOp::KeptReply { id, .. } => Ok(catalog.kept_reply(store, *id, clock_ms)?.unwrap_or(Reply::Done)),
         ReadOp::Members => catalog.read_members(),
         ReadOp::GetAt { bucket, keys, at, .. } => {
             Failure::split(catalog.get_at(store, bucket, (keys, read.bytes_max()), *at, clock_ms))?

@@ -1,7 +1,5 @@
 //! Decides when the cluster's format can be raised (see [`crate::wire::format`]).
 
-use std::collections::BTreeSet;
-
 use crate::mutation::{Mutation, is_on};
 use crate::sorted::SortedMap;
 use crate::system::Members;
@@ -13,19 +11,22 @@ use crate::wire::format::FORMAT_RAISED_FIRST;
 /// members that it has a link to. Without a link to some member, nothing is raised, since that
 /// member may come back with an older version.
 ///
-/// A new cluster does not wait for the founders in `absent`, which the leader has never met. They
-/// have no data that an older version would have to read, and must arrive with the cluster's format.
+/// A new cluster does not wait for the founders in `absent`. They have no data that an older version would have to
+/// read, and must arrive with the cluster's format. Each has the format of its last link, if there was one.
 pub(crate) fn next(
     members: &Members,
     own: (NodeId, u16),
     linked: &SortedMap<NodeId, u16>,
-    absent: &BTreeSet<NodeId>,
+    absent: &SortedMap<NodeId, Option<u16>>,
 ) -> Option<u16> {
     let format = |id: NodeId| if id == own.0 { Some(own.1) } else { linked.get(&id).copied() };
     let has_majority = 2 * members.iter().filter_map(|member| format(member.id)).count() > members.iter().count();
     let is_new = members.format() < FORMAT_RAISED_FIRST;
-    let is_awaited = |id: &NodeId| !(is_new && has_majority && absent.contains(id));
-    let all: Option<Vec<u16>> = members.iter().map(|member| member.id).filter(is_awaited).map(format).collect();
+    let needed = |id: NodeId| match absent.get(&id) {
+        Some(last) if is_new && has_majority => format(id).or(*last).or(Some(own.1)),
+        _ => format(id),
+    };
+    let all: Option<Vec<u16>> = members.iter().map(|member| needed(member.id)).collect();
     let spoken = if is_on(Mutation::RaisedEarly) { own.1 } else { all?.into_iter().min()? };
     let is_newer = spoken > members.format() || is_on(Mutation::FormatRaisedForever);
     (spoken >= FORMAT_RAISED_FIRST && is_newer).then_some(spoken)
@@ -42,7 +43,7 @@ mod tests {
         let mut members = Members::bootstrap(&[1, 2, 3].map(Founder::numbered));
         let next = |members: &Members, own, linked: &[(u64, u16)]| {
             let linked = linked.iter().map(|&(id, format)| (NodeId(id), format)).collect();
-            next(members, (NodeId(1), own), &linked, &BTreeSet::new())
+            next(members, (NodeId(1), own), &linked, &SortedMap::new())
         };
         assert_eq!(next(&members, 6, &[(2, 6), (3, 6)]), Some(6));
         assert_eq!(next(&members, 8, &[(2, 9), (3, 7)]), Some(7));
@@ -59,11 +60,19 @@ mod tests {
     }
 
     #[test]
+    fn a_founder_that_is_lost_at_once_counts_with_its_last_format() {
+        let members = Members::bootstrap(&[1, 2, 3].map(Founder::numbered));
+        let linked = [(NodeId(2), 9)].into_iter().collect();
+        let next = |last| next(&members, (NodeId(1), 9), &linked, &[(NodeId(3), Some(last))].into_iter().collect());
+        assert_eq!([9, 7, 5].map(next), [Some(9), Some(7), None]);
+    }
+
+    #[test]
     fn only_a_new_cluster_leaves_out_founders_that_never_arrived() {
         let mut members = Members::bootstrap(&[1, 2, 3].map(Founder::numbered));
         let next = |members: &Members, linked: &[(u64, u16)], absent: &[u64]| {
             let linked = linked.iter().map(|&(id, format)| (NodeId(id), format)).collect();
-            next(members, (NodeId(1), 9), &linked, &absent.iter().copied().map(NodeId).collect())
+            next(members, (NodeId(1), 9), &linked, &absent.iter().map(|id| (NodeId(*id), None)).collect())
         };
         assert_eq!(next(&members, &[(2, 9)], &[3]), Some(9));
         assert_eq!(next(&members, &[(2, 8)], &[3]), Some(8));

@@ -5,8 +5,11 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::Notice;
-use super::format::{FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS, FORMAT_WITH_TASKS};
-use super::{fragments, read};
+use super::format::{
+    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_FLOW_CONTROL, FORMAT_WITH_FORKS, FORMAT_WITH_TASKS,
+};
+use super::fragments::Lane;
+use super::read;
 use crate::clock_report::{ClockReading, ClockReport};
 use crate::codec::DecodeError;
 use crate::disk_space::DiskSpaceLevel;
@@ -63,9 +66,10 @@ pub(super) fn since(kind: u8) -> u16 {
         DISK_SPACE => 3,
         SCRUB | SCRUBBED | DIFFERS => 4,
         READ => 5,
-        fragments::KIND => FORMAT_WITH_BOUNDS,
         super::notice::COPY => FORMAT_WITH_FORKS,
         _ if Notice::has_kind(kind) => FORMAT_WITH_TASKS,
+        _ if kind == Lane::Large.kind() => FORMAT_WITH_BOUNDS,
+        _ if kind == Lane::Usual.kind() => FORMAT_WITH_FLOW_CONTROL,
         _ => FORMAT_OLDEST,
     }
 }

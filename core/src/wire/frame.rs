@@ -13,8 +13,9 @@ use thiserror::Error;
 
 use super::Notice;
 use super::body;
-use super::format::FORMAT;
-use super::fragments::{self, Assembly, Fragmenter};
+use super::format::{FORMAT, FORMAT_WITH_FLOW_CONTROL};
+use super::fragments::{self, Assembly, Lane};
+use super::send_window::Acknowledger;
 pub use crate::released::{encode, encode_envelope};
 
 use crate::limits::FRAME_BYTES_MAX;
@@ -80,8 +81,8 @@ pub(super) fn encode_notice(notice: &Notice, out: &mut Vec<u8>) {
     encode_part(notice.group_and_kind(), |out| notice.encode(out), out);
 }
 
-pub(super) fn put_fragment(fragmenter: &mut Fragmenter, out: &mut Vec<u8>) {
-    encode_part((GroupId(0), fragments::KIND), |out| fragmenter.put_next(out), out);
+pub(super) fn put_fragment(lane: Lane, message_bytes: usize, offset: usize, bytes: &[u8], out: &mut Vec<u8>) {
+    encode_part((GroupId(0), lane.kind()), |out| fragments::put(message_bytes, offset, bytes, out), out);
 }
 
 fn encode_part((group, kind): (GroupId, u8), encode_body: impl FnOnce(&mut Vec<u8>), out: &mut Vec<u8>) {
@@ -129,7 +130,8 @@ pub struct FrameReader {
     format: u16,
     link: u64,
     sequence: u64,
-    assembly: Assembly,
+    assemblies: [Assembly; Lane::COUNT],
+    acknowledger: Acknowledger,
     /// Some if the caller decodes them.
     bulky: Option<Vec<BulkyMessage>>,
 }
@@ -164,7 +166,8 @@ impl Default for FrameReader {
 impl FrameReader {
     /// Creates a reader for a link of this format. It refuses messages that need a later one.
     pub fn of(format: u16) -> FrameReader {
-        FrameReader { format, link: 0, sequence: 0, assembly: Assembly::default(), bulky: None }
+        let (assemblies, acknowledger) = Default::default();
+        FrameReader { format, link: 0, sequence: 0, assemblies, acknowledger, bulky: None }
     }
 
     /// Like [`FrameReader::of`], for a caller that [takes the bulky messages](FrameReader::take_bulky).
@@ -177,6 +180,13 @@ impl FrameReader {
     #[doc(hidden)]
     pub fn take_bulky(&mut self) -> Vec<BulkyMessage> {
         self.bulky.as_mut().map(std::mem::take).unwrap_or_default()
+    }
+
+    /// Returns the link and the sequence number of the last frame, if the sender must be told of it now.
+    #[doc(hidden)]
+    pub fn take_acknowledgement(&mut self, now_ms: u64) -> Option<(u64, u64)> {
+        let is_due = self.format >= FORMAT_WITH_FLOW_CONTROL && self.acknowledger.take_due(now_ms);
+        is_due.then_some((self.link, self.sequence))
     }
 
     /// Reads a complete frame with its header, and appends its notices. None: it arrived twice or late,
@@ -196,10 +206,11 @@ impl FrameReader {
         }
         if (link, sequence.wrapping_sub(1)) != (self.link, self.sequence) {
             // The lost frames may have had the end of one message, and the beginning of another.
-            self.assembly = Assembly::default();
+            self.assemblies = Default::default();
         }
         let (content, bulky) = (frame.slice(HEADER_BYTES..), self.bulky.as_mut());
-        let envelopes = envelopes(content, self.format, Some(&mut self.assembly), notices, bulky)?;
+        let envelopes = envelopes(content, self.format, Some(&mut self.assemblies), notices, bulky)?;
+        self.acknowledger.received(frame.len());
         (self.link, self.sequence) = (link, sequence);
         Ok(Some(envelopes))
     }
@@ -209,11 +220,11 @@ impl FrameReader {
 /// or more, however few it has in the frame. No member sends that many.
 const ELEMENTS_MAX: usize = 1 << 18;
 
-/// Reads the content of a frame, or without an `assembly`, the message that fragments have brought.
+/// Reads the content of a frame, or without `assemblies`, the message that fragments have brought.
 fn envelopes(
     mut rest: Bytes,
     format: u16,
-    mut assembly: Option<&mut Assembly>,
+    mut assemblies: Option<&mut [Assembly; Lane::COUNT]>,
     notices: &mut Vec<Notice>,
     mut bulky: Option<&mut Vec<BulkyMessage>>,
 ) -> Result<Vec<Envelope>, FrameError> {
@@ -242,9 +253,9 @@ fn envelopes(
                 return Err(FrameError("too many envelopes or entries"));
             }
         }
-        if kind == fragments::KIND {
-            let assembly = assembly.take().ok_or(FrameError("a fragment that has no frame of its own"))?;
-            if let Some(message) = assembly.add(rest.split_to(length))? {
+        if let Some(lane) = Lane::of_kind(kind) {
+            let assemblies = assemblies.take().ok_or(FrameError("a fragment that has no frame of its own"))?;
+            if let Some(message) = assemblies[lane as usize].add(rest.split_to(length))? {
                 envelopes.extend(self::envelopes(message, format, None, notices, bulky.as_deref_mut())?);
             }
             continue;

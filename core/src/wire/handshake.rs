@@ -35,6 +35,7 @@ const VERSION_BYTES_MAX: usize = 64;
 const FIELD_PROCESS: u8 = 1;
 const FIELD_ADDRESS: u8 = 2;
 const FIELD_CLUSTER: u8 = 3;
+const FIELD_RELAY: u8 = 4;
 
 /// The handshake of one end of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -174,7 +175,13 @@ impl Hello {
 
     /// Like [`Hello::encode_with_version`], and also announces the id of the cluster.
     pub fn encode_announcing(&self, version: &str, id: AnnouncedId) -> Vec<u8> {
-        let text = self.text(version, id);
+        self.encode_for_relay(version, id, None)
+    }
+
+    /// Like [`Hello::encode_announcing`]. With a `target`, it asks the other end to relay a link to that member.
+    #[doc(hidden)]
+    pub fn encode_for_relay(&self, version: &str, id: AnnouncedId, target: Option<NodeId>) -> Vec<u8> {
+        let text = self.text(version, id, target);
         let mut out = Vec::with_capacity(FIXED_BYTES + text.len() + 4);
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&self.format.to_le_bytes());
@@ -200,7 +207,7 @@ impl Hello {
         out
     }
 
-    fn text(&self, version: &str, id: AnnouncedId) -> Vec<u8> {
+    fn text(&self, version: &str, id: AnnouncedId, relay_target: Option<NodeId>) -> Vec<u8> {
         if let Some(refusal) = &self.refused {
             return cut(&refusal.reason, TEXT_BYTES_MAX).as_bytes().to_vec();
         }
@@ -215,6 +222,7 @@ impl Hello {
         };
         put(FIELD_PROCESS, &self.process.to_le_bytes());
         put(FIELD_ADDRESS, cut(&self.address, usize::from(u8::MAX)).as_bytes());
+        relay_target.iter().for_each(|target| put(FIELD_RELAY, &target.0.to_le_bytes()));
         match id {
             AnnouncedId::Unsupported => {}
             AnnouncedId::Pending => put(FIELD_CLUSTER, &[]),
@@ -278,6 +286,12 @@ impl Hello {
 
     /// Decodes a complete handshake, and what it says about the id of the cluster.
     pub fn decode_announced(bytes: &[u8]) -> Result<(Hello, AnnouncedId), HandshakeError> {
+        Hello::decode_for_relay(bytes).map(|(hello, id, _)| (hello, id))
+    }
+
+    /// Like [`Hello::decode_announced`], and also returns the member to which the sender wants its link relayed.
+    #[doc(hidden)]
+    pub fn decode_for_relay(bytes: &[u8]) -> Result<(Hello, AnnouncedId, Option<NodeId>), HandshakeError> {
         let fixed = bytes.first_chunk::<FIXED_BYTES>().ok_or(HandshakeError::Malformed("cut short"))?;
         if Hello::length(fixed)? != bytes.len() {
             return Err(HandshakeError::Malformed("wrong length"));
@@ -311,21 +325,22 @@ impl Hello {
         take_u16(&mut rest)?;
         let duration = match kind {
             ACCEPTS => {
-                let id = hello.take_fields(rest)?;
-                return Ok((hello, id));
+                let (id, relay_target) = hello.take_fields(rest)?;
+                return Ok((hello, id, relay_target));
             }
             REFUSES_PERMANENTLY => RefusalDuration::Permanent,
             REFUSES_UNTIL_DIALED => RefusalDuration::UntilDialed,
             _ => RefusalDuration::Temporary,
         };
         hello.refused = Some(Refusal { reason: text_of(rest), duration });
-        Ok((hello, AnnouncedId::Unsupported))
+        Ok((hello, AnnouncedId::Unsupported, None))
     }
 
     /// Reads the fields after the version.
-    fn take_fields(&mut self, text: &[u8]) -> Result<AnnouncedId, HandshakeError> {
+    fn take_fields(&mut self, text: &[u8]) -> Result<(AnnouncedId, Option<NodeId>), HandshakeError> {
         let mut id = AnnouncedId::Unsupported;
-        let Some(end) = text.iter().position(|byte| *byte == 0) else { return Ok(id) };
+        let mut relay_target = None;
+        let Some(end) = text.iter().position(|byte| *byte == 0) else { return Ok((id, None)) };
         let mut rest = &text[end + 1..];
         while !rest.is_empty() {
             let [kind, length] = take::<2>(&mut rest)?;
@@ -337,10 +352,11 @@ impl Hello {
                 FIELD_ADDRESS => self.address = text_of(field),
                 FIELD_CLUSTER if field.is_empty() => id = AnnouncedId::Pending,
                 FIELD_CLUSTER => id = AnnouncedId::Agreed(ClusterId(u128::from_le_bytes(take(&mut { field })?))),
+                FIELD_RELAY => relay_target = Some(NodeId(u64::from_le_bytes(take(&mut { field })?))),
                 _ => {}
             }
         }
-        Ok(id)
+        Ok((id, relay_target))
     }
 }
 
@@ -389,6 +405,14 @@ mod tests {
 
     fn refusing(reason: &str, duration: RefusalDuration) -> Hello {
         hello().refuse(&hello(), Refusal { reason: reason.into(), duration })
+    }
+
+    #[test]
+    fn a_handshake_can_name_the_target_of_a_relay() {
+        for target in [None, Some(NodeId(3))] {
+            let bytes = hello().encode_for_relay("1", AnnouncedId::Pending, target);
+            assert_eq!(Hello::decode_for_relay(&bytes), Ok((hello(), AnnouncedId::Pending, target)));
+        }
     }
 
     #[test]

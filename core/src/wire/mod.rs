@@ -4,6 +4,7 @@
 pub mod address_rotation;
 mod body;
 pub(crate) mod envelope;
+mod flows;
 pub mod format;
 mod fragments;
 pub mod frame;
@@ -13,6 +14,8 @@ mod notice;
 pub mod outbox;
 mod read;
 pub mod redial;
+pub(crate) mod route;
+mod send_window;
 
 /// The former path of [`address_rotation`].
 #[doc(hidden)]

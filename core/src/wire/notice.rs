@@ -5,7 +5,7 @@
 //! 32  about a task: see `executor::message`
 //! 33  a question: number u64 | any bytes
 //! 34  an answer: the same
-//! 36  the progress of backups: see `shipping::progress`. 35 is a fragment
+//! 36  the progress of backups: see `shipping::progress`. 35 and 38 are fragments
 //! 37  about copies, since format 18: see `copies`
 //! ```
 

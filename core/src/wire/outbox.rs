@@ -1,14 +1,20 @@
 //! The outbox of a link to a peer: envelopes that wait to be sent, in frames. It is bounded.
 //! Envelopes that exceed the limit are lost, and so are all envelopes while there is no link. Raft
 //! tolerates that. When a link breaks, everything that waits for it is lost too.
+//!
+//! With flow control, control messages such as heartbeats and votes go into the next frame. Other messages do so only
+//! while the link's window has room, and otherwise wait in their flow.
 
 use bytes::Bytes;
 
-use super::format::FORMAT_WITH_BOUNDS;
-use super::fragments::{self, ChunkName, Fragmenter};
+use super::flows::{Flow, Flows, Name, Packing, Slice, Waiting};
+use super::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FLOW_CONTROL};
+use super::fragments;
 use super::read::READ_BYTES_MAX;
+use super::send_window::{Liveness, SendWindow, quantum_bytes};
 use super::{Notice, body, frame};
 use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
+use crate::mutation::ExtraMutation;
 use crate::operation::typed::Command;
 use crate::small_limits::{REPLY_BYTES_MAX, TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::wire::envelope::{Body, Envelope};
@@ -17,6 +23,8 @@ use crate::wire::envelope::{Body, Envelope};
 pub const OUTBOX_BYTES_MAX: usize = 32 << 20;
 /// A frame that is longer accepts no more envelopes.
 const FRAME_BYTES_FULL: usize = 4 << 20;
+/// A larger message that must wait takes the buffer of the frames with it.
+const COPIED_BYTES_MAX: usize = 64 << 10;
 
 // A frame that still accepts envelopes may get the largest ones that need no fragments: a read, an
 // entry, or the reply to a forwarded request.
@@ -46,11 +54,11 @@ pub struct Outbox {
     /// The waiting frames. The last one may still accept envelopes.
     bytes: Vec<u8>,
     open: Option<frame::OpenFrame>,
-    /// Whether the last frame has notices. They share no frame with entries.
-    has_notices: bool,
-    fragmenter: Fragmenter,
-    /// Whether a question may wait among the fragments. Later ones must not overtake it.
-    has_large_question: bool,
+    /// What the last frame has.
+    packing: Packing,
+    flows: Flows,
+    /// `None` on a link without flow control. There, only large messages wait in flows.
+    window: Option<SendWindow>,
 }
 
 impl Default for Outbox {
@@ -62,16 +70,15 @@ impl Default for Outbox {
 impl Outbox {
     /// Creates an outbox that accepts envelopes while at most `bytes_max` bytes wait.
     pub fn bounded(bytes_max: usize) -> Outbox {
-        let (bytes, fragmenter) = Default::default();
         Outbox {
             bytes_max,
             link: None,
             sequence: 0,
-            bytes,
+            bytes: Vec::new(),
             open: None,
-            has_notices: false,
-            fragmenter,
-            has_large_question: false,
+            packing: Packing::WithEnvelopes,
+            flows: Flows::default(),
+            window: None,
         }
     }
 
@@ -81,10 +88,18 @@ impl Outbox {
         self.link = Some((link, format));
     }
 
+    /// Like [`Outbox::up`], for a caller that passes on the receiver's acknowledgements, checks the link regularly,
+    /// and takes frames with [`Outbox::take_at`].
+    #[doc(hidden)]
+    pub fn up_with_flow_control(&mut self, link: u64, format: u16) {
+        self.up(link, format);
+        let has_window = format >= FORMAT_WITH_FLOW_CONTROL && !ExtraMutation::HeartbeatsWaitBehindData.is_on();
+        self.window = has_window.then(SendWindow::default);
+    }
+
     /// The link broke.
     pub fn down(&mut self) {
-        (self.link, self.sequence, self.open) = (None, 0, None);
-        (self.bytes, self.fragmenter) = Default::default();
+        *self = Outbox::bounded(self.bytes_max);
     }
 
     /// Whether there is a link.
@@ -94,40 +109,52 @@ impl Outbox {
 
     /// The size of the waiting frames, in bytes. Of large messages, only the next fragment counts.
     pub fn waiting_bytes(&self) -> usize {
-        self.bytes.len() + self.fragmenter.next_bytes()
+        self.bytes.len() + self.flows.waiting_bytes()
     }
 
-    /// Returns whether a large message is not sent completely.
+    /// Returns whether a message waits in a flow.
     #[doc(hidden)]
     pub fn has_fragments(&self) -> bool {
-        self.fragmenter.next_bytes() > 0
+        !self.flows.is_empty()
+    }
+
+    /// Returns whether [`Outbox::take_at`] has anything to take.
+    #[doc(hidden)]
+    pub fn is_due(&self) -> bool {
+        !self.bytes.is_empty() || (!self.flows.is_empty() && self.room() > 0)
+    }
+
+    /// Takes the receiver's acknowledgement of all frames up to this one.
+    #[doc(hidden)]
+    pub fn acknowledged(&mut self, sequence: u64, now_ms: u64) {
+        self.window.iter_mut().for_each(|window| window.acknowledged(sequence, now_ms));
+    }
+
+    /// Returns whether the link still delivers, and adds an empty frame if that is in doubt. The caller does this once
+    /// for each [`check_every_ms`](super::route::check_every_ms), and closes a link that does not deliver.
+    #[doc(hidden)]
+    pub fn check(&mut self) -> bool {
+        let liveness = self.window.as_mut().map(SendWindow::check);
+        if liveness == Some(Liveness::Silent) && self.bytes.is_empty() {
+            self.open_frame(Packing::WithEnvelopes);
+        }
+        liveness != Some(Liveness::Dead)
     }
 
     /// Adds an envelope to the last frame, or to a new one. Returns the frame's number on its link,
     /// and the encoded envelope.
     #[doc(hidden)]
     pub fn add(&mut self, envelope: &Envelope) -> Result<(u64, &[u8]), SendError> {
-        // The receiver keeps entries for long, and each of them keeps the memory of its whole
-        // frame.
-        let chunk = match envelope.body {
-            Body::SnapshotChunk { transfer, chunk, .. } => Some(ChunkName { group: envelope.group, transfer, chunk }),
-            _ => None,
-        };
-        let is_alone = chunk.is_some();
-        self.open_frame(body::format(&envelope.body), is_alone || self.has_notices)?;
-        self.has_notices = false;
-        let start = self.bytes.len();
+        let is_chunk = matches!(envelope.body, Body::SnapshotChunk { .. });
+        self.check_room(body::format(&envelope.body), self.bytes_max)?;
+        let start = self.begin_message(if is_chunk { Packing::Alone } else { Packing::WithEnvelopes });
         frame::put_envelope(envelope, &mut self.bytes);
-        // The messages of Raft are bounded, and keep their order.
-        if !matches!(envelope.body, Body::Raft(_))
-            && let Some(message) = self.take_if_large(start, false)?
-        {
-            return Ok((self.sequence, self.fragmenter.push_named(message.into(), chunk).ok_or(SendError::Full)?));
+        // The messages of Raft are bounded, and without flow control they keep their order.
+        let may_wait = self.window.is_some() || !matches!(envelope.body, Body::Raft(_));
+        if may_wait && let Some(flow) = self.flow_to_wait_in(start, || Flow::of_envelope(envelope))? {
+            return self.move_to_flow(start, flow, Name::of(&envelope.body));
         }
-        if is_alone {
-            self.close();
-        }
-        Ok((self.sequence, &self.bytes[start..]))
+        Ok((self.sequence, &self.bytes[start.message..]))
     }
 
     /// Like [`Outbox::add`]. A large forwarded write is encoded only when its fragments are taken.
@@ -139,8 +166,9 @@ impl Outbox {
             Body::Forward { id, deadline_in_ms, command }
                 if fragments::are_needed_for(command.encoded_len()) && is_readable(&command) =>
             {
-                let message = frame::forward_in_portions(envelope.group, (id, deadline_in_ms), command);
-                self.fragmenter.push(message).ok_or(SendError::Full)
+                let bytes = frame::forward_in_portions(envelope.group, (id, deadline_in_ms), command);
+                let message = Waiting { bytes, packing: Packing::Alone, name: None };
+                self.flows.push(Flow::Large, message, self.bytes_max).map(drop).ok_or(SendError::Full)
             }
             _ => self.add(&envelope).map(drop),
         }
@@ -148,66 +176,106 @@ impl Outbox {
 
     /// Adds a notice. Notices leave half of the outbox to the messages of Raft.
     pub fn push_notice(&mut self, notice: &Notice) -> Result<(), SendError> {
-        if self.bytes.len() > self.bytes_max / 2 {
-            return Err(SendError::Full);
-        }
+        self.check_room(body::since(notice.group_and_kind().1), self.bytes_max / 2)?;
         let is_large = matches!(notice, Notice::Task(message) if message.reply_bytes() > TASK_BYTES_MAX);
-        self.open_frame(super::body::since(notice.group_and_kind().1), !self.has_notices || is_large)?;
-        self.has_notices = true;
-        let start = self.bytes.len();
+        let start = self.begin_message(if is_large { Packing::Alone } else { Packing::WithNotices });
         frame::encode_notice(notice, &mut self.bytes);
-        let is_question = matches!(notice, Notice::Question(..));
-        self.has_large_question &= self.has_fragments();
-        let Some(message) = self.take_if_large(start, is_question && self.has_large_question)? else { return Ok(()) };
-        self.has_large_question |= is_question;
-        self.fragmenter.push(message.into()).ok_or(SendError::Full)
+        match self.flow_to_wait_in(start, || Flow::of_notice(notice))? {
+            Some(flow) => self.move_to_flow(start, flow, None).map(drop),
+            None => Ok(()),
+        }
     }
 
-    /// Takes the last message, which begins at `start`, out of its frame if it needs fragments or must
-    /// follow them. Fails if the link has none, and the frame is too large.
-    fn take_if_large(&mut self, start: usize, follows_fragments: bool) -> Result<Option<Bytes>, SendError> {
-        if !follows_fragments && !fragments::are_needed_for(self.bytes.len() - start) {
+    /// Fails if the link cannot take a message of this format, or if its frames have more than `bytes_max` bytes.
+    fn check_room(&self, needed_format: u16, bytes_max: usize) -> Result<(), SendError> {
+        let (_, format) = self.link.ok_or(SendError::NoLink)?;
+        if needed_format > format {
+            return Err(SendError::Unreadable);
+        }
+        if self.bytes.len() > bytes_max { Err(SendError::Full) } else { Ok(()) }
+    }
+
+    /// Returns how many more bytes the frames may have before they are taken.
+    fn room(&self) -> usize {
+        self.window.as_ref().map_or(usize::MAX, |window| window.room().saturating_sub(self.bytes.len()))
+    }
+
+    /// Returns the flow in which the last message must wait, if it cannot stay in its frame. Fails if the link has no
+    /// fragments, and the frame is too large.
+    fn flow_to_wait_in(
+        &mut self,
+        start: Start,
+        flow_of_message: impl FnOnce() -> Option<Flow>,
+    ) -> Result<Option<Flow>, SendError> {
+        let size = self.bytes.len() - start.message;
+        let is_large = fragments::are_needed_for(size);
+        if self.flows.is_empty() && !is_large && self.room() > 0 {
             return Ok(None);
         }
         if self.link.is_some_and(|(_, format)| format >= FORMAT_WITH_BOUNDS) {
-            let others = self.bytes[..start].to_vec();
-            let whole = std::mem::replace(&mut self.bytes, others).into_boxed_slice();
-            return Ok(Some(Bytes::from(whole).slice(start..)));
+            let Some(flow) = flow_of_message() else { return Ok(None) };
+            let flow = flow.for_size(size);
+            return Ok((self.window.is_some() || is_large || self.flows.has(flow)).then_some(flow));
         }
         if self.open.as_ref().is_some_and(|open| self.bytes.len() - open.start() > FRAME_BYTES_MAX) {
-            self.bytes.truncate(start);
+            self.bytes.truncate(start.message);
             return Err(SendError::Unreadable);
         }
         Ok(None)
     }
 
-    /// Makes sure that there is a frame for a message of this format.
-    fn open_frame(&mut self, needed_format: u16, needs_new: bool) -> Result<(), SendError> {
-        let (link, format) = self.link.ok_or(SendError::NoLink)?;
-        if needed_format > format {
-            return Err(SendError::Unreadable);
+    /// Takes the last message out of its frame, and lets it wait.
+    fn move_to_flow(&mut self, start: Start, flow: Flow, name: Option<Name>) -> Result<(u64, &[u8]), SendError> {
+        let kept = start.new_frame.unwrap_or(start.message);
+        // The shorter part is copied.
+        let message = if self.bytes.len() - start.message > kept.max(COPIED_BYTES_MAX) {
+            let others = self.bytes[..kept].to_vec();
+            Bytes::from(std::mem::replace(&mut self.bytes, others).into_boxed_slice()).slice(start.message..)
+        } else {
+            let message = Bytes::copy_from_slice(&self.bytes[start.message..]);
+            self.bytes.truncate(kept);
+            message
+        };
+        if start.new_frame.is_some() {
+            self.open = None;
+            self.sequence -= 1;
         }
-        if self.bytes.len() > self.bytes_max {
-            return Err(SendError::Full);
+        let message = Waiting { bytes: message.into(), packing: self.packing, name };
+        Ok((0, self.flows.push(flow, message, self.bytes_max).ok_or(SendError::Full)?))
+    }
+
+    /// Makes sure that the last frame can take a message, and returns where that begins.
+    fn begin_message(&mut self, packing: Packing) -> Start {
+        let has_room = |open: &frame::OpenFrame| self.bytes.len() - open.start() <= FRAME_BYTES_FULL;
+        let fits = packing == self.packing && packing != Packing::Alone && self.open.as_ref().is_some_and(has_room);
+        let new_frame = (!fits).then_some(self.bytes.len());
+        if !fits {
+            self.open_frame(packing);
         }
-        let is_full = |open: &frame::OpenFrame| self.bytes.len() - open.start() > FRAME_BYTES_FULL;
-        if needs_new || self.open.as_ref().is_none_or(is_full) {
-            self.close();
-            self.sequence += 1;
-            self.open = Some(frame::begin(link, self.sequence, &mut self.bytes));
-        }
-        Ok(())
+        Start { new_frame, message: self.bytes.len() }
+    }
+
+    fn open_frame(&mut self, packing: Packing) {
+        let (link, _) = self.link.expect("only a link has frames");
+        self.close();
+        self.sequence += 1;
+        self.packing = packing;
+        self.open = Some(frame::begin(link, self.sequence, &mut self.bytes));
     }
 
     /// Moves the waiting frames into `out`, and reuses its memory for the next ones. Large messages take
     /// several calls, until [`Outbox::waiting_bytes`] is 0.
     pub fn take(&mut self, out: &mut Vec<u8>) {
+        self.take_at(0, out);
+    }
+
+    /// Like [`Outbox::take`]. With flow control, it takes only what the window has room for.
+    #[doc(hidden)]
+    pub fn take_at(&mut self, now_ms: u64, out: &mut Vec<u8>) {
+        self.take_from_flows();
         self.close();
-        if let Some((link, _)) = self.link.filter(|_| self.has_fragments()) {
-            self.sequence += 1;
-            let open = frame::begin(link, self.sequence, &mut self.bytes);
-            frame::put_fragment(&mut self.fragmenter, &mut self.bytes);
-            frame::finish(open, &mut self.bytes);
+        if let Some(window) = self.window.as_mut().filter(|_| !self.bytes.is_empty()) {
+            window.sent(self.sequence, self.bytes.len(), now_ms);
         }
         out.clear();
         // Frees the memory that a burst has needed.
@@ -215,11 +283,38 @@ impl Outbox {
         std::mem::swap(&mut self.bytes, out);
     }
 
+    /// Adds what waits to the frames: as much as the window allows, but only about a fragment, so that the caller can
+    /// do other work before the next one.
+    fn take_from_flows(&mut self) {
+        let until = self.bytes.len() + fragments::bytes_max();
+        let quantum = self.window.is_some().then(quantum_bytes);
+        while self.bytes.len() < until && self.room() > 0 {
+            match self.flows.next(self.room(), quantum) {
+                Some(Slice::Whole(bytes, packing)) => {
+                    self.begin_message(packing);
+                    self.bytes.extend_from_slice(&bytes);
+                }
+                Some(Slice::Fragment { lane, message_bytes, offset, bytes }) => {
+                    self.open_frame(Packing::Alone);
+                    frame::put_fragment(lane, message_bytes, offset, &bytes, &mut self.bytes);
+                }
+                None => return,
+            }
+        }
+    }
+
     fn close(&mut self) {
         if let Some(open) = self.open.take() {
             frame::finish(open, &mut self.bytes);
         }
     }
+}
+
+/// Where the last message begins in the waiting frames, and its frame if that was opened for it.
+#[derive(Clone, Copy)]
+struct Start {
+    new_frame: Option<usize>,
+    message: usize,
 }
 
 #[cfg(test)]
@@ -329,6 +424,52 @@ mod tests {
             received.extend(frames(bytes.clone().into()).into_iter().flat_map(|it| reader.read(it).unwrap().unwrap()));
         }
         assert!(received == [chunk(2)]);
+    }
+
+    #[test]
+    fn on_a_full_link_control_messages_leave_at_once_and_flows_take_turns() {
+        let chunk = |group, chunk, bytes| {
+            let (meta, data) = (SnapshotMeta::default(), vec![7; bytes].into());
+            Envelope {
+                group: GroupId(group),
+                body: Body::SnapshotChunk { transfer: 1, meta, chunk, last: false, data },
+            }
+        };
+        let (mut outbox, mut reader, mut bytes) = (Outbox::default(), FrameReader::default(), Vec::new());
+        outbox.up_with_flow_control(5, FORMAT);
+        let mut deliver = |outbox: &mut Outbox, now_ms| {
+            outbox.take_at(now_ms, &mut bytes);
+            assert!(bytes.len() < 1 << 20, "{} bytes left at once", bytes.len());
+            let frames = frames(bytes.clone().into()).into_iter();
+            let read: Vec<Envelope> = frames.flat_map(|it| reader.read(it).unwrap().unwrap()).collect();
+            (read, reader.take_acknowledgement(now_ms).map(|(_, sequence)| sequence))
+        };
+        let large = [0, 1, 2].map(|number| chunk(1, number, 1 << 20));
+        large.iter().for_each(|chunk| _ = outbox.push(chunk).unwrap());
+        assert!(deliver(&mut outbox, 0).0.is_empty() && !outbox.is_due(), "the window is full");
+
+        outbox.push(&chunk(2, 0, 100)).unwrap();
+        outbox.push(&envelope(3)).unwrap();
+        let (read, mut acknowledged) = deliver(&mut outbox, 100);
+        assert!(read == [envelope(3)]);
+        let mut received = Vec::new();
+        for now_ms in (200..).step_by(100) {
+            let Some(sequence) = acknowledged else { break };
+            outbox.acknowledged(sequence, now_ms);
+            let (read, next) = deliver(&mut outbox, now_ms + 100);
+            received.extend(read);
+            acknowledged = next;
+        }
+        assert!(received[0] == chunk(2, 0, 100) && received[1..] == large);
+    }
+
+    #[test]
+    fn only_a_link_with_flow_control_dies_of_silence() {
+        for (format, is_alive) in [(FORMAT, false), (FORMAT_WITH_FLOW_CONTROL - 1, true)] {
+            let mut outbox = Outbox::default();
+            outbox.up_with_flow_control(5, format);
+            assert_eq!((0..20).all(|_| outbox.check()), is_alive);
+        }
     }
 
     #[test]

@@ -135,6 +135,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         | ReadOp::Policies { .. }
         | ReadOp::Growing { .. }
         | ReadOp::States { .. }
+        | ReadOp::KeptReply { .. }
         | ReadOp::Elements { .. }
         | ReadOp::Keyspace { .. } => {
             let (bucket, read) = ExtendedRead::split(op).expect("it is an extended read");

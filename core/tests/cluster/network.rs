@@ -51,7 +51,13 @@ impl Network {
     }
 
     pub(crate) fn send(&mut self, pair: Pair, shard: u32, envelopes: &[Envelope]) {
-        self.push(pair, shard, envelopes, None);
+        // Several large messages would not fit into one frame.
+        let is_large = |envelope: &Envelope| {
+            let mut bytes = Vec::new();
+            frame::encode_envelope(envelope, &mut bytes);
+            bytes.len() > 100_000
+        };
+        envelopes.split_inclusive(is_large).for_each(|envelopes| self.push(pair, shard, envelopes, None));
     }
 
     pub(crate) fn send_notice(&mut self, pair: Pair, shard: u32, message: Notice) {

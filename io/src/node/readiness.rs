@@ -1,18 +1,11 @@
-//! Whether a node can serve. Each shard reports which of its groups it can serve: those that have a
-//! leader, and whose replica on this node has [caught up](crate::shard::catch_up). The node is ready
-//! if it can serve, and none of its replicas has an [`Obstacle`].
-//!
-//! A leader that has lost its quorum steps down within an election timeout, and a follower that
-//! does not hear from its leader forgets it. So a group with a leader has a quorum, or had one a
-//! moment ago.
+//! Publishes whether a node can serve. Core judges [each replica](ReplicaReadiness) and [the node](NodeReadiness).
 
-use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use drey_core::internal::ReplicaReport;
+use drey_core::GroupId;
 use drey_core::internal::sorted::IndirectSort;
-use drey_core::placement::SYSTEM_GROUP;
+use drey_core::internal::{NodeReadiness, ReplicaReadiness};
 
 /// What a node can serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,151 +23,116 @@ pub struct Readiness {
 impl Readiness {
     /// Returns whether the node can serve, and has caught up in every group. This is what `/readyz` says.
     pub fn is_ready(self) -> bool {
-        self.cluster && self.buckets && !self.is_catching_up
+        let Readiness { cluster, buckets, is_catching_up } = self;
+        NodeReadiness { cluster, buckets, is_catching_up }.is_ready()
     }
 }
 
-/// Why a replica is not ready.
+/// How current a node's replica of a group is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Obstacle {
-    /// It has not caught up yet.
-    Behind,
-    /// It does not vote yet.
-    NoVote,
-    /// It has stopped advancing.
-    Stalled,
+pub struct Contact {
+    /// See [`ReplicaReadiness::is_served`].
+    pub is_served: bool,
+    /// See [`ReplicaReadiness::staleness_ms`].
+    pub staleness_ms: Option<u64>,
 }
 
-impl fmt::Display for Obstacle {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Obstacle::Behind => "is still copying what was written while it was away",
-            Obstacle::NoVote => "does not vote yet",
-            Obstacle::Stalled => "has stopped applying changes",
-        })
-    }
-}
+/// The bits of the verdict on a node.
+const CLUSTER: u8 = 1;
+const BUCKETS: u8 = 2;
+const CATCHING_UP: u8 = 4;
+const JOINING: u8 = 8;
 
-/// A shard's verdict on one of its replicas.
-#[derive(Clone, Debug, Default)]
-pub struct ReplicaReadiness {
-    /// The state of the replica.
-    pub report: ReplicaReport,
-    /// Why it is not ready, if it is not.
-    pub obstacle: Option<Obstacle>,
-    /// Whether it has a leader, and has caught up at some time.
-    pub(crate) is_served: bool,
-    /// Whether it waits for its first vote.
-    pub(crate) is_joining: bool,
-}
-
-/// The latest reports of a node's shards.
+/// The latest verdicts of a node's shards. Calls read the results without taking the lock.
 #[derive(Debug)]
 pub(crate) struct ShardReadiness {
-    /// One entry for each shard.
-    shards: Vec<ServedGroups>,
-}
-
-/// The report of one shard. Calls read its sums without taking the lock.
-#[derive(Debug, Default)]
-struct ServedGroups {
-    replicas: Mutex<Vec<ReplicaReadiness>>,
-    system: AtomicU64,
-    buckets: AtomicU64,
-    /// Whether a replica has a leader, and an obstacle.
-    is_catching_up: AtomicBool,
-    /// Whether no replica has an obstacle.
-    is_complete: AtomicBool,
-    is_joining: AtomicBool,
+    by_shard: Mutex<Vec<Vec<ReplicaReadiness>>>,
+    node: AtomicU8,
+    /// For each group: 0 if its staleness is unknown, and otherwise twice that plus 2, plus 1 if it is served.
+    contacts: Vec<AtomicU64>,
 }
 
 impl ShardReadiness {
-    pub(crate) fn new(shards: u32) -> ShardReadiness {
-        ShardReadiness { shards: (0..shards).map(|_| ServedGroups::default()).collect() }
+    /// `groups` is the number of groups that hold buckets.
+    pub(crate) fn new(shards: u32, groups: u32) -> ShardReadiness {
+        ShardReadiness {
+            by_shard: Mutex::new(vec![Vec::new(); shards as usize]),
+            node: AtomicU8::new(0),
+            contacts: (0..=groups).map(|_| AtomicU64::new(0)).collect(),
+        }
     }
 
-    /// Records the state of all replicas of a shard.
+    /// Records the verdicts on all replicas of a shard.
     pub(crate) fn report(&self, shard: u32, replicas: Vec<ReplicaReadiness>) {
-        let Some(shard) = self.shards.get(shard as usize) else { return };
-        let served = || replicas.iter().filter(|replica| replica.is_served);
-        let hindered = || replicas.iter().filter(|replica| replica.obstacle.is_some());
-        let system = served().filter(|replica| replica.report.group == SYSTEM_GROUP).count();
-        shard.is_complete.store(hindered().next().is_none(), Ordering::Relaxed);
-        shard.is_catching_up.store(hindered().any(|replica| replica.report.has_leader), Ordering::Relaxed);
-        shard.is_joining.store(replicas.iter().any(|replica| replica.is_joining), Ordering::Relaxed);
-        shard.system.store(system as u64, Ordering::Relaxed);
-        shard.buckets.store((served().count() - system) as u64, Ordering::Relaxed);
-        *shard.replicas.lock().unwrap_or_else(PoisonError::into_inner) = replicas;
+        for ReplicaReadiness { report, is_served, staleness_ms, .. } in &replicas {
+            let contact = staleness_ms.map_or(0, |staleness_ms| 2 * staleness_ms + 2 + u64::from(*is_served));
+            self.contacts[report.group.0 as usize].store(contact, Relaxed);
+        }
+        let mut by_shard = self.lock();
+        by_shard[shard as usize] = replicas;
+        let node = NodeReadiness::of(by_shard.iter().flatten(), self.contacts.len() as u32 - 1);
+        let is_joining = by_shard.iter().flatten().any(|replica| replica.is_joining);
+        let bits = [
+            (node.cluster, CLUSTER),
+            (node.buckets, BUCKETS),
+            (node.is_catching_up, CATCHING_UP),
+            (is_joining, JOINING),
+        ];
+        self.node.store(bits.into_iter().filter(|(is_set, _)| *is_set).map(|(_, bit)| bit).sum(), Relaxed);
     }
 
-    /// Returns the readiness of the node. `groups` is the number of groups that hold buckets.
-    pub(crate) fn now(&self, groups: u32) -> Readiness {
-        let sum = |count: fn(&ServedGroups) -> &AtomicU64| -> u64 {
-            self.shards.iter().map(|shard| count(shard).load(Ordering::Relaxed)).sum()
-        };
-        let cluster = sum(|served| &served.system) > 0;
-        let buckets = 2 * sum(|served| &served.buckets) > u64::from(groups);
-        // A node that has no leaders at all lacks a quorum, and is not catching up.
-        let is_catching_up = self.shards.iter().any(|served| {
-            served.is_catching_up.load(Ordering::Relaxed)
-                || (cluster && buckets && !served.is_complete.load(Ordering::Relaxed))
-        });
-        Readiness { cluster, buckets, is_catching_up }
+    /// Returns the readiness of the node.
+    pub(crate) fn now(&self) -> Readiness {
+        let bits = self.node.load(Relaxed);
+        Readiness {
+            cluster: bits & CLUSTER != 0,
+            buckets: bits & BUCKETS != 0,
+            is_catching_up: bits & CATCHING_UP != 0,
+        }
     }
 
     /// Returns whether the node waits for its first vote in any group.
     pub(crate) fn is_joining(&self) -> bool {
-        self.shards.iter().any(|served| served.is_joining.load(Ordering::Relaxed))
+        self.node.load(Relaxed) & JOINING != 0
+    }
+
+    pub(crate) fn contact(&self, group: GroupId) -> Contact {
+        let contact = self.contacts.get(group.0 as usize).map_or(0, |contact| contact.load(Relaxed));
+        Contact { is_served: contact % 2 == 1, staleness_ms: (contact / 2).checked_sub(1) }
     }
 
     /// Returns the replicas that fulfill a condition, in the order of their groups.
     pub(crate) fn replicas(&self, is_wanted: impl Fn(&ReplicaReadiness) -> bool) -> Vec<ReplicaReadiness> {
-        let mut wanted = Vec::new();
-        for shard in &self.shards {
-            let replicas = shard.replicas.lock().unwrap_or_else(PoisonError::into_inner);
-            wanted.extend(replicas.iter().filter(|replica| is_wanted(replica)).cloned());
-        }
+        let mut wanted: Vec<_> = self.lock().iter().flatten().filter(|replica| is_wanted(replica)).cloned().collect();
         wanted.indirect_sort_by_key(|replica| replica.report.group);
         wanted
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Vec<ReplicaReadiness>>> {
+        self.by_shard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use drey_core::GroupId;
+    use drey_core::internal::ReplicaReport;
 
     use super::*;
 
-    fn replica(group: u32, has_leader: bool, obstacle: Option<Obstacle>) -> ReplicaReadiness {
-        let report = ReplicaReport { group: GroupId(group), has_leader, ..ReplicaReport::default() };
-        ReplicaReadiness { report, obstacle, is_served: has_leader && obstacle.is_none(), is_joining: false }
-    }
-
-    fn served(groups: &[u32]) -> Vec<ReplicaReadiness> {
-        groups.iter().map(|group| replica(*group, true, None)).collect()
+    fn replica(group: u32, is_served: bool, staleness_ms: Option<u64>) -> ReplicaReadiness {
+        let report = ReplicaReport { group: GroupId(group), ..ReplicaReport::default() };
+        ReplicaReadiness { report, is_served, staleness_ms, ..ReplicaReadiness::default() }
     }
 
     #[test]
-    fn buckets_are_ready_while_most_groups_are_served() {
-        let readiness = ShardReadiness::new(2);
-        assert_eq!(readiness.now(4), Readiness::default());
-        readiness.report(0, served(&[0, 2]));
-        readiness.report(1, vec![replica(1, true, None), replica(3, true, Some(Obstacle::Behind))]);
-        assert_eq!(readiness.now(4), Readiness { cluster: true, buckets: false, is_catching_up: true });
-        readiness.report(1, served(&[1, 3]));
-        assert_eq!(readiness.now(4), Readiness { cluster: true, buckets: true, is_catching_up: false });
-        readiness.report(0, Vec::new());
-        assert_eq!(readiness.now(4), Readiness::default());
-    }
-
-    #[test]
-    fn every_group_counts_for_the_readiness_of_the_node() {
-        let readiness = ShardReadiness::new(2);
-        readiness.report(0, served(&[0, 1, 2, 3]));
-        assert!(!readiness.now(4).is_ready(), "one shard has not reported yet");
-        readiness.report(1, vec![replica(4, false, Some(Obstacle::Behind))]);
-        assert!(!readiness.now(4).is_ready());
-        readiness.report(1, vec![replica(4, false, None)]);
-        assert!(readiness.now(4).is_ready(), "an election takes no node out of service");
+    fn the_verdicts_of_all_shards_are_published() {
+        let readiness = ShardReadiness::new(2, 3);
+        readiness.report(0, vec![replica(0, true, Some(0)), replica(2, true, Some(700))]);
+        assert_eq!(readiness.now(), Readiness { cluster: true, buckets: false, is_catching_up: false });
+        assert_eq!(readiness.contact(GroupId(1)), Contact { is_served: false, staleness_ms: None });
+        readiness.report(1, vec![replica(1, true, Some(0)), replica(3, false, Some(9_000))]);
+        assert!(readiness.now().is_ready());
+        assert_eq!(readiness.contact(GroupId(2)), Contact { is_served: true, staleness_ms: Some(700) });
+        assert_eq!(readiness.contact(GroupId(3)), Contact { is_served: false, staleness_ms: Some(9_000) });
     }
 }

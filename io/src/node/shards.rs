@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 
-use drey_core::config::{LogLimits, TransferLimits};
+use drey_core::config::{LogLimits, Timing, TransferLimits};
 use drey_core::internal::sorted::SortedMap;
 use drey_core::limits::{UNAPPLIED_BYTES_MAX, VOTERS_MAX};
 use drey_core::log::{LogConfig, RecoveredLog, SegmentId};
@@ -31,7 +31,6 @@ use crate::peers::address_updates::update_own_address;
 use crate::peers::cluster_id;
 use crate::read_pool::ReadPool;
 use crate::runtime::{self, ExecutorContext};
-use crate::shard::catch_up::CatchUp;
 use crate::shard::effects::ShardEffects;
 use crate::shard::handle::ShardHandle;
 use crate::shard::mail::Mail;
@@ -52,7 +51,7 @@ pub(super) struct ReadyShard {
     log_config: LogConfig,
     earlier_segments: Vec<SegmentId>,
     on_connection: Option<ConnectionHandler>,
-    tick_ms: u64,
+    timing: Timing,
 }
 
 /// Opens the store, and starts the storage threads of all shards and the pool of their reads.
@@ -120,7 +119,7 @@ pub(super) fn prepare(
             log_config,
             earlier_segments: log.segments.clone(),
             on_connection: config.on_connection.clone(),
-            tick_ms: config.timing.tick_ms,
+            timing: config.timing,
         });
     }
     drop(log);
@@ -211,7 +210,6 @@ pub(super) fn run(
                 segments: Rc::new(RefCell::new(HashMap::new())),
                 earlier_segments: ready.earlier_segments,
                 read_rounds: ReadRounds::default(),
-                catch_up: CatchUp::default(),
                 members: Default::default(),
                 now_ms: 0,
             };
@@ -223,8 +221,8 @@ pub(super) fn run(
                     update_own_address(&handle).await;
                 });
             }
-            runtime::spawn(main_loop::take_mail(handle, ready.mailbox, ready.on_connection));
-            main_loop::run(ready.shard, effects, ready.tick_ms).await
+            runtime::spawn_urgent(main_loop::take_mail(handle, ready.mailbox, ready.on_connection));
+            main_loop::run(ready.shard, effects, ready.timing).await
         })
     }
 }

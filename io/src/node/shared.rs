@@ -30,6 +30,7 @@ use crate::node::known_indexes::KnownIndexes;
 use crate::peers::cluster_id::ClusterIdAgreement;
 use crate::peers::extra_addresses::PeerAddresses;
 use crate::peers::founders::AwaitedFounders;
+use crate::peers::relay::Routes;
 use crate::runtime::Chosen;
 use crate::settings::{Directories, LiveSettings};
 
@@ -84,6 +85,7 @@ pub(crate) struct Shared {
     pub admissions: Arc<Admissions>,
     /// The groups that the shards can serve.
     pub readiness: ShardReadiness,
+    pub routes: Routes,
     /// The node's `--leader-priority`.
     pub leader_priority: AtomicU8,
     /// Whether the node has the finding `slow_disk`.
@@ -154,15 +156,18 @@ impl Shared {
         NodeId(self.identity.node)
     }
 
-    /// Returns the other founders that this node has never met. A node that has joined cannot tell
-    /// which members took part before.
+    /// Returns the other founders that a new cluster does not wait for. In a cluster that an early version may have
+    /// founded, these are only those that this node has never met. A node that has joined cannot tell which members
+    /// took part before.
     pub(crate) fn absent_founders(&self) -> BTreeSet<NodeId> {
         if self.identity.joined {
             return BTreeSet::new();
         }
         let known = self.known_peers.lock().unwrap_or_else(PoisonError::into_inner);
+        let has_no_early_data =
+            |id: &NodeId| self.identity.is_founded_with_id() || !known.incarnations.contains_key(id);
         let founders = self.identity.members.iter().map(|member| NodeId(member.id));
-        founders.filter(|id| *id != self.node() && !known.incarnations.contains_key(id)).collect()
+        founders.filter(|id| *id != self.node() && has_no_early_data(id)).collect()
     }
 
     /// Returns the handshake that this node sends to a peer.
@@ -266,7 +271,7 @@ impl Shared {
     /// this node still has a majority, that recovery was a mistake, and must not stop the cluster
     /// that works.
     fn left_behind(&self, reason: &str) {
-        if self.readiness.now(self.identity.groups).cluster {
+        if self.readiness.now().cluster {
             tracing::error!(
                 reason,
                 "a member was recovered as the only member of the cluster, although this node has a majority"

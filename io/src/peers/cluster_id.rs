@@ -21,7 +21,7 @@ use drey_core::wire::handshake::AnnouncedId;
 use drey_core::{ClusterId, NodeId};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::link;
+use super::dial;
 use crate::files::identity::{Identity, IdentityError};
 use crate::runtime;
 use crate::shard::handle::ShardHandle;
@@ -146,7 +146,7 @@ pub(crate) async fn agree(handle: &ShardHandle) {
             if shared.cluster_id.agreed().is_none()
                 && (leader == status.node || leader == peer.id || pause == PAUSE_MAX)
             {
-                answers += usize::from(link::exchange_handshakes(handle, peer).await);
+                answers += usize::from(dial::exchange_handshakes(handle, peer).await);
             }
         }
         let leads = |leader| leader == status.node;
@@ -168,7 +168,7 @@ async fn tell_majority(handle: &ShardHandle) -> bool {
     let Ok(status) = handle.status().await else { return false };
     let mut told = 1;
     for peer in status.members.iter().filter(|member| status.reachable.contains(&member.id)) {
-        told += usize::from(link::exchange_handshakes(handle, peer).await);
+        told += usize::from(dial::exchange_handshakes(handle, peer).await);
     }
     2 * told > status.members.len()
 }

@@ -1,22 +1,27 @@
-//! Reads the frames of a link that a peer has opened, and passes their messages to the shards.
+//! Reads the frames of a link that a peer has opened, passes their messages to the shards, and acknowledges them.
 
+use std::cell::Cell;
 use std::io::ErrorKind;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use drey_core::internal::Envelope;
 use drey_core::placement::shard_of;
 use drey_core::wire::Notice;
+use drey_core::wire::format::FORMAT_WITH_FLOW_CONTROL;
 use drey_core::wire::frame::{self, BulkyMessage, FrameReader};
 use drey_core::{GroupId, NodeId};
-use futures_lite::AsyncReadExt;
+use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 
 use crate::net::stream::Stream;
-use crate::runtime::{self, ReadHalf};
+use crate::runtime;
 use crate::shard::handle::ShardHandle;
 use crate::shard::mail::Mail;
 use crate::threads;
 use crate::threads::mailbox::reply;
 
+/// A peer has given up a link that is silent for so long. The end of the connection may have been lost.
+const SILENCE_MAX: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 64 << 10;
 /// The number of reads after which a link yields to other tasks.
 const READS_MAX: u32 = 8;
@@ -25,11 +30,25 @@ const READS_MAX: u32 = 8;
 /// in memory for as long.
 const LARGE_FRAME_BYTES: usize = 64 << 10;
 
-pub(super) async fn read_frames(
+/// Serves a link until it ends.
+pub(super) async fn read_frames(handle: &ShardHandle, from: NodeId, format: u16, stream: Stream) -> Result<(), String> {
+    let has_read = Cell::new(true);
+    let abandoned = async {
+        // An older peer sends nothing on an idle link.
+        while has_read.take() || format < FORMAT_WITH_FLOW_CONTROL {
+            runtime::sleep(SILENCE_MAX).await;
+        }
+        Err("it has sent nothing for long".to_owned())
+    };
+    future::or(receive(handle, from, format, stream, &has_read), abandoned).await
+}
+
+async fn receive(
     handle: &ShardHandle,
     from: NodeId,
     format: u16,
-    mut read: ReadHalf<Stream>,
+    mut stream: Stream,
+    has_read: &Cell<bool>,
 ) -> Result<(), String> {
     let mut frames = FrameReader::leaving_bulky(format);
     let mut decoding = None;
@@ -51,8 +70,13 @@ pub(super) async fn read_frames(
                 decoding = Some(deliver_bulky(handle, from, message)?);
             }
         }
+        if let Some((_, sequence)) = frames.take_acknowledgement(runtime::now().mono_ms)
+            && (stream.write_all(&sequence.to_le_bytes()).await.is_err() || stream.flush().await.is_err())
+        {
+            return Ok(());
+        }
         // Peers close links whenever they restart or change their format. The outgoing link reports a lost peer.
-        let read = match read.read(&mut landing).await {
+        let read = match stream.read(&mut landing).await {
             Ok(0) => return Ok(()),
             Ok(read) => read,
             Err(error) if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
@@ -60,6 +84,7 @@ pub(super) async fn read_frames(
             }
             Err(error) => return Err(error.to_string()),
         };
+        has_read.set(true);
         buffer.extend_from_slice(&landing[..read]);
         handle.metrics.peer_traffic.received_bytes.add(read as u64);
         // A faulty peer that never stops sending must not block the executor.

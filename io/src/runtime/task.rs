@@ -16,6 +16,7 @@ use std::{
 
 use pin_project_lite::pin_project;
 
+use super::crowds::{self, Ticket};
 use super::{RuntimeKind, epoll, kind, uring, worker::Worker};
 use crate::threads::mailbox::reply;
 
@@ -25,6 +26,8 @@ const END_WAIT_MAX: Duration = Duration::from_secs(2);
 
 thread_local! {
     static TASKS: Tasks = const { Tasks::new() };
+    /// Set while a task runs that has called [`make_urgent`].
+    static WANTS_URGENCY: Cell<bool> = const { Cell::new(false) };
     /// The thread for [`blocking`].
     static CALLS: RefCell<Option<Worker>> = const { RefCell::new(None) };
 }
@@ -142,6 +145,8 @@ impl TaskHandle {
 pin_project! {
     struct Task<F> {
         handle: TaskHandle,
+        is_urgent: bool,
+        ticket: Ticket,
         // `None` once finished or cancelled, so that the future's values are dropped at once, and
         // not only when the task is freed.
         #[pin]
@@ -166,10 +171,14 @@ impl<F: Future<Output = ()>> Future for Task<F> {
         let mut this = self.project();
         let handle = *this.handle;
         let cancelled = TASKS.with(|tasks| tasks.is_cancelled(handle, context));
+        if !*this.is_urgent && !cancelled && !this.ticket.admits(context.waker()) {
+            return Poll::Pending;
+        }
         let done = match this.future.as_mut().as_pin_mut() {
             Some(future) if !cancelled => future.poll(context).is_ready(),
             _ => true,
         };
+        *this.is_urgent |= WANTS_URGENCY.take();
         if done {
             this.future.set(None);
             Poll::Ready(())
@@ -190,8 +199,21 @@ pub(super) fn queue(future: impl Future<Output = ()> + 'static) {
 /// handle cancels it, or the executor ends. Panics outside of an executor.
 pub fn spawn(future: impl Future<Output = ()> + 'static) -> TaskHandle {
     let handle = TASKS.with(Tasks::occupy);
-    queue(Task { handle, future: Some(future) });
+    queue(Task { handle, is_urgent: false, ticket: Ticket::default(), future: Some(future) });
     handle
+}
+
+/// Like [`spawn_boxed`], for a task that does not wait for [a crowd](super::crowds) of others.
+pub(crate) fn spawn_urgent(future: impl Future<Output = ()> + 'static) -> TaskHandle {
+    let handle = TASKS.with(Tasks::occupy);
+    let future: Pin<Box<dyn Future<Output = ()>>> = Box::pin(future);
+    queue(Task { handle, is_urgent: true, ticket: Ticket::default(), future: Some(future) });
+    handle
+}
+
+/// Makes the running task [urgent](spawn_urgent) from now on.
+pub(crate) fn make_urgent() {
+    WANTS_URGENCY.set(true);
 }
 
 /// Like [`spawn`], for a task that serves no read and no write. [`spawn`] compiles the task code of
@@ -254,6 +276,7 @@ pub(super) async fn end_all(executor: &str) {
         tasks.slots.borrow().iter().filter_map(|slot| slot.waker.clone()).collect()
     });
     wakers.into_iter().for_each(Waker::wake);
+    crowds::end_line();
     let all_ended = poll_fn(|context| {
         TASKS.with(|tasks| {
             if tasks.is_empty() {

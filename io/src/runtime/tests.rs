@@ -94,6 +94,37 @@ fn a_task_that_is_always_runnable_starves_no_timer() {
     });
 }
 
+#[test]
+fn an_urgent_task_runs_between_the_tasks_of_a_crowd() {
+    const CROWD: u32 = 1_500;
+    each("crowds", |config| {
+        let executors = one(config, |_| async {
+            let served = Rc::new(Cell::new(0));
+            for _ in 0..CROWD {
+                let served = Rc::clone(&served);
+                spawn(async move {
+                    thread::sleep(Duration::from_millis(1));
+                    served.set(served.get() + 1);
+                });
+            }
+            // This task stands for a shard's ticks, which must not wait for the whole crowd.
+            let (sender, counts) = crate::threads::mailbox::reply();
+            spawn_urgent(async move {
+                let mut seen = vec![0];
+                while served.get() < CROWD {
+                    sleep(Duration::from_millis(1)).await;
+                    seen.push(served.get());
+                }
+                _ = sender.send(seen);
+            });
+            counts.await.unwrap()
+        });
+        let seen = join(executors).remove(0).unwrap();
+        let at_once = seen.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap();
+        assert!(at_once < CROWD / 2, "{at_once} tasks ran in a row");
+    });
+}
+
 /// Listens, and passes all connections to one executor.
 fn listen() -> (crate::net::listener::Listener, SocketAddr, Mailbox<Connection>) {
     let bound = BoundListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();

@@ -142,10 +142,17 @@ impl Watch {
     pub(super) fn heartbeat(&self) -> impl Future<Output = ()> + 'static {
         let heart = Arc::clone(&self.heart);
         let mut first = true;
+        let mut has_queued = false;
         poll_fn(move |context| {
             if std::mem::take(&mut first) {
                 let before = lock(&heart.waker).replace(context.waker().clone());
                 drop(before);
+            }
+            // tokio serves a wake from another thread out of turn. The executor's own tasks wait in its queue.
+            has_queued = !has_queued;
+            if has_queued {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
             }
             heart.beat();
             super::stalls::beat();
@@ -176,6 +183,12 @@ pub fn take_stall_max() -> Duration {
     let stall =
         HEART.with_borrow(|heart| heart.as_ref().map_or(0, |heart| heart.stall_max_us.swap(0, Ordering::Relaxed)));
     Duration::from_micros(stall)
+}
+
+/// Returns whether a wake of this executor has been waiting behind other tasks for a whole period.
+#[inline]
+pub(super) fn is_late() -> bool {
+    HEART.with_borrow(|heart| heart.as_ref().is_some_and(|heart| heart.unserved.load(Ordering::Relaxed) > 1))
 }
 
 /// Records that this executor starts a task.

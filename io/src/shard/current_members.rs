@@ -7,14 +7,13 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use drey_core::internal::{Lag, ReadOp, ReplicaReport, Reply};
+use drey_core::internal::{Lag, ReadOp, ReplicaReadiness, ReplicaReport, Reply};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::system::Members;
 use drey_core::{Error, NodeId};
 use futures_lite::FutureExt;
 
 use super::handle::ShardHandle;
-use crate::node::readiness::ReplicaReadiness;
 use crate::threads::mailbox;
 
 /// The time between the starts of two reads.

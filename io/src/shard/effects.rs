@@ -18,7 +18,6 @@ use drey_core::system::Members;
 use drey_core::wire::Notice;
 use drey_core::{DiskSpace, DiskSpaceLevel, Event, GroupId, NodeId, ReadRound, Ticket};
 
-use super::catch_up::CatchUp;
 use super::current_members::CurrentMembers;
 use super::handle::ShardHandle;
 use super::mail::Mail;
@@ -49,7 +48,6 @@ pub(crate) struct ShardEffects {
     /// Segments of earlier epochs. The last shard that needs them releases them.
     pub earlier_segments: Vec<SegmentId>,
     pub read_rounds: ReadRounds,
-    pub catch_up: CatchUp,
     pub members: CurrentMembers,
     pub questions: Questions,
     /// The time of the current turn.
@@ -137,7 +135,6 @@ impl Effects for ShardEffects {
     fn observe(&mut self, round: ReadRound) {
         self.read_rounds.observe(round, &self.handle.metrics);
         if let ReadRound::Confirmed(group, committed) = round {
-            self.catch_up.heard(group, committed);
             self.handle.node.shipped().record_read_index(group, committed);
         }
     }

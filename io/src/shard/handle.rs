@@ -30,9 +30,6 @@ use crate::status::NodeStatus;
 use crate::threads::mailbox::{self, ReplySender, reply};
 use crate::threads::notify::Notify;
 
-/// The time limit of a request for a read index. Nothing waits for its result.
-const READ_INDEX_TIMEOUT_MS: u64 = 1_000;
-
 /// One executor's access to the node.
 pub struct ShardHandle {
     pub(crate) node: NodeHandle,
@@ -144,8 +141,8 @@ impl ShardHandle {
 
     /// Returns what this node can serve now. This is cheap.
     pub fn readiness(&self) -> Readiness {
-        let (shared, groups) = (&self.node.shared, self.groups());
-        let served = shared.readiness.now(groups);
+        let shared = &self.node.shared;
+        let served = shared.readiness.now();
         // Whoever waits for a node then sees the final id of its cluster.
         Readiness { cluster: served.cluster && shared.cluster_id.agreed().is_some(), ..served }
     }
@@ -223,13 +220,6 @@ impl ShardHandle {
         self.enqueue(ClientId::default(), timeout_ms, sender, |inbox, id, deadline_ms| {
             inbox.task(id, deadline_ms, task)
         });
-    }
-
-    /// Requests the read index of a group, by a read whose result is ignored.
-    pub(crate) fn ask_for_read_index(&self, group: GroupId) {
-        // No bucket has a name with this prefix.
-        let nothing = ReadOp::ListBuckets { prefix: " ".to_owned() };
-        drop(self.read_for_node(group, nothing, READ_INDEX_TIMEOUT_MS));
     }
 
     /// Starts a linearizable read of one of this shard's groups. It does not count as a request of a client.

@@ -17,7 +17,7 @@ use crate::config::ConnectionHandler;
 use crate::net::admission::{Admission, ConnectionClass};
 use crate::net::listener::Connection;
 use crate::net::stream::{Proof, Stream};
-use crate::peers::link;
+use crate::peers::accept;
 use crate::runtime::{self, TcpStream};
 
 /// The time limit for identifying a connection after its first byte, including its TLS handshake.
@@ -57,7 +57,7 @@ pub(crate) async fn serve(handle: Rc<ShardHandle>, connection: Connection, on_co
             tracing::info!(%from, error = "members must use the port of --listen", "refused a connection");
         }
         // The handshake of the peer protocol decides whether it is admitted as a peer.
-        Ok((true, stream)) => link::receive(handle, stream, admission).await,
+        Ok((true, stream)) => accept::receive(handle, stream, admission).await,
         Ok((false, stream)) => {
             let Some(serve) = on_connection else { return };
             if !stream.is_authenticated() && !handle.access().identities().is_empty() && admission.defer() {

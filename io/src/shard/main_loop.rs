@@ -4,6 +4,8 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use drey_core::config::Timing;
+use drey_core::internal::route::check_every_ms;
 use drey_core::internal::{Input, turn};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{Inbox, Shard, Tick};
@@ -29,14 +31,14 @@ const STARTS_WITHIN_MS: u64 = 10_000;
 
 /// Runs turns until the node stops. Returns `None` if it was asked to stop, and otherwise the
 /// reason.
-pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u64) -> Option<EndError> {
+pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, timing: Timing) -> Option<EndError> {
     let handle = Rc::clone(&effects.handle);
     effects.storage.copies.open_spool(&mut shard, &handle.node);
     let ticker = {
         let handle = Rc::clone(&handle);
-        runtime::spawn_boxed(async move {
+        runtime::spawn_urgent(async move {
             loop {
-                runtime::sleep(Duration::from_millis(tick_ms)).await;
+                runtime::sleep(Duration::from_millis(timing.tick_ms)).await;
                 handle.push(Input::Tick);
             }
         })
@@ -44,6 +46,7 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
     let mut out = Vec::new();
     let mut inbox = Inbox::default();
     let mut report_at_ms = 0;
+    let mut check_at_ms = 0;
     let started_ms = now().mono_ms;
     shard.require_member_changes(None);
     // The time limit of the shutdown, once it has begun.
@@ -70,6 +73,10 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, tick_ms: u6
                 StopReason::Damaged(why) => Some(EndError::Damaged(why.clone())),
                 StopReason::LeftBehind(why) => Some(EndError::LeftBehind(why.clone())),
             };
+        }
+        if now.mono_ms >= check_at_ms {
+            check_at_ms = now.mono_ms + check_every_ms(&timing);
+            effects.links.values().for_each(|link| link.check());
         }
         if now.mono_ms >= report_at_ms {
             let is_ready = report(&mut shard, &mut effects);
@@ -99,9 +106,7 @@ fn report(shard: &mut Shard, effects: &mut ShardEffects) -> bool {
     let shared = &handle.node.shared;
     let roster = &shared.roster;
     shard.require_member_changes(roster.is_current().then(|| roster.changes()));
-    let ask = |group| handle.ask_for_read_index(group);
-    let judge = |report| effects.catch_up.judge(report, shard.has_current_members(), effects.now_ms, ask);
-    let mut replicas: Vec<_> = shard.reports().into_iter().map(judge).collect();
+    let mut replicas = shard.judge_replicas(effects.now_ms);
     if let Some(system) = replicas.iter().find(|replica| replica.report.group == SYSTEM_GROUP) {
         if let Some(members) = effects.members.follow(system, &handle, effects.now_ms) {
             effects.send_members(members);

@@ -2,7 +2,6 @@
 //! the outputs. Its storage jobs run inline, or on its [`storage_thread`]. Its [`reads`] use the
 //! view that is [`published`] after each batch. [`copies`] has its [`spool_file`].
 
-pub(crate) mod catch_up;
 pub(crate) mod copies;
 mod current_members;
 pub(crate) mod effects;

@@ -9,6 +9,8 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::operation::keyspace::Refusal;
 use drey_core::operation::{KeyValue, ReadMode};
+use drey_core::placement::group_of;
+use drey_io::internal::{Contact, contact};
 use drey_service::{Backend, large_json};
 use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
@@ -21,8 +23,8 @@ use crate::session_id;
 const INDEX: HeaderName = HeaderName::from_static("x-consul-index");
 const KNOWN_LEADER: HeaderName = HeaderName::from_static("x-consul-knownleader");
 const LAST_CONTACT: HeaderName = HeaderName::from_static("x-consul-lastcontact");
-/// The age that a stale read reports without a leader. The real one is unknown, so it exceeds any client's limit.
-const UNKNOWN_AGE_MS: &str = "86400000";
+/// The age that a stale read reports if its node has not caught up since its start. It exceeds any client's limit.
+const UNKNOWN_AGE_MS: u64 = 86_400_000;
 /// The size of an entry in JSON, without its key and its value.
 const FIELDS_BYTES: usize = 256;
 const UNRESERVED_BYTES_MAX: usize = 64 << 10;
@@ -136,16 +138,28 @@ impl Request<'_> {
     }
 
     pub(crate) fn has_leader(&self) -> bool {
-        self.call().backend().readiness().buckets
+        self.contact().is_served
+    }
+
+    /// Returns how current this node's replica of the bucket is.
+    fn contact(&self) -> Contact {
+        let backend = self.call().backend();
+        match backend.node() {
+            Ok(node) => contact(node, group_of(self.keyspace.0.name, node.groups())),
+            Err(_) => Contact { is_served: backend.readiness().buckets, staleness_ms: Some(0) },
+        }
     }
 
     /// Adds the headers of a read.
     pub(crate) fn with_index(&self, mut response: Response<Bytes>, index: Option<u64>) -> Response<Bytes> {
-        let has_leader = self.mode == ReadMode::Linearizable || self.has_leader();
+        let Contact { is_served, staleness_ms } = match self.mode {
+            ReadMode::Linearizable => Contact { is_served: true, staleness_ms: Some(0) },
+            _ => self.contact(),
+        };
         let headers = response.headers_mut();
         headers.extend(index.map(|index| (INDEX, HeaderValue::from(index))));
-        headers.insert(KNOWN_LEADER, HeaderValue::from_static(if has_leader { "true" } else { "false" }));
-        headers.insert(LAST_CONTACT, HeaderValue::from_static(if has_leader { "0" } else { UNKNOWN_AGE_MS }));
+        headers.insert(KNOWN_LEADER, HeaderValue::from_static(if is_served { "true" } else { "false" }));
+        headers.insert(LAST_CONTACT, HeaderValue::from(staleness_ms.unwrap_or(UNKNOWN_AGE_MS)));
         response
     }
 }

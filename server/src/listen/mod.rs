@@ -77,6 +77,11 @@ pub(crate) async fn serve_with(
     }
 }
 
+/// Serves a connection while the node waits for disk space.
+pub(crate) async fn serve_on_full_disk(stream: Stream) {
+    refuse::refuse(stream, &refuse::Reason::DiskFull).await;
+}
+
 /// Completes when the client must be disconnected: it has not authenticated in time, although the
 /// node requires it, or its token is no longer valid. Otherwise, unauthenticated clients could use
 /// up the connections for everybody else.

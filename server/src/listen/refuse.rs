@@ -46,6 +46,8 @@ pub(super) enum Reason {
     NoTls,
     /// The port is only for clients of Redis.
     NotRedis,
+    /// The node cannot start until its disk has space.
+    DiskFull,
 }
 
 impl Reason {
@@ -54,6 +56,7 @@ impl Reason {
         match self {
             Reason::Full(_) => (ENHANCE_YOUR_CALM, "429 Too Many Requests", "overloaded"),
             Reason::NoTls => (INADEQUATE_SECURITY, "403 Forbidden", "permission_denied"),
+            Reason::DiskFull => (REFUSED_STREAM, "503 Service Unavailable", "not_ready"),
             Reason::NotRedis => (REFUSED_STREAM, "403 Forbidden", "permission_denied"),
         }
     }
@@ -64,6 +67,7 @@ impl fmt::Display for Reason {
         match self {
             Reason::Full(why) => why.fmt(f),
             Reason::NoTls => f.write_str("this node serves clients only under TLS: use https, rediss or --tls-ca"),
+            Reason::DiskFull => f.write_str("the disk of this node is full: the node starts when there is space"),
             Reason::NotRedis => f.write_str("this port serves only clients of Redis: use the port of --listen"),
         }
     }
@@ -81,7 +85,7 @@ pub(super) async fn refuse_as<S: AsyncRead + AsyncWrite + Unpin>(
 ) {
     match detected {
         Ok((Protocol::Http2, stream)) => send_and_close(stream, &go_away(why)).await,
-        // The process is alive, and must not be restarted because it is busy.
+        // The process is alive, and must not be restarted because it is busy or waits.
         Ok((Protocol::Http1, stream)) if protocol::requests(stream.first_bytes(), "/livez") => {
             send_and_close(stream, ALIVE).await;
         }
@@ -143,7 +147,7 @@ fn is_for_etcd_or_consul(first: &[u8]) -> bool {
 /// Returns the response of HTTP/1. The clients of etcd and Consul expect capitals in the names of headers.
 fn unavailable(reason: &Reason, has_capitals: bool) -> String {
     let (_, status, code) = reason.codes();
-    let retry = matches!(reason, Reason::Full(_));
+    let retry = matches!(reason, Reason::Full(_) | Reason::DiskFull);
     let error = serde_json::json!({ "error": { "code": code, "message": reason.to_string(), "retry": retry } });
     let body = format!("{error}\n");
     let [content_type, length, connection] = if has_capitals {

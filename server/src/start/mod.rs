@@ -9,6 +9,7 @@ mod recover;
 mod redis;
 mod reload;
 mod remedy;
+mod stand_in;
 mod stopper;
 
 use std::sync::Arc;
@@ -115,6 +116,8 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
             // power cut, so the node can start again. A start frees some space itself, and needs
             // far less than the reserve. A repair needs space for a second store.
             tracing::error!(why = failure.why, "the disk is full: the node starts again when there is space");
+            let stand_in = stand_in::StandIn::start(&config, args);
+            let _stand_in = stand_in.inspect_err(|error| tracing::warn!(%error, "cannot open the ports meanwhile"));
             let until = Instant::now() + full_disk_pause;
             full_disk_pause = (full_disk_pause * 2).clamp(Duration::from_secs(1), FULL_DISK_PAUSE_MAX);
             let has_new_space = || is_low && has_space_to_start(&config);

@@ -230,6 +230,21 @@ async fn a_message_can_be_as_large_as_a_value() {
 }
 
 #[test]
+fn a_full_bucket_refuses_only_the_pipelined_transactions_that_add_to_it() {
+    let (cluster, mut client) = single();
+    drey(&cluster, "create small --max-bytes 100000").done();
+    client.request("SELECT small");
+    client.request("SET old 1");
+    assert!((0..100).any(|number| client.request(&format!("SET {number} {}", x(5_000))).starts_with("-OOM")));
+    let blocks = ["GET old".to_owned(), format!("SET new {}", x(5_000)), "DEL old".to_owned()];
+    let pipeline = blocks.map(|command| format!("MULTI\r\n{command}\r\nEXEC\r\n")).concat();
+    client.0.get_mut().write_all(pipeline.as_bytes()).unwrap();
+    let replies = [(); 9].map(|()| client.reply());
+    assert!(replies[2] == "1" && replies[5].contains("OOM") && replies[8] == ":1", "{replies:?}");
+    assert_eq!(client.request("EXISTS old new"), ":0");
+}
+
+#[test]
 fn workers_empty_a_full_bucket_that_nothing_else_lets_grow() {
     const TAKE: &str = "local job = redis.call('LPOP', 'waiting') redis.call('SET', 'lock', job, 'EX', 100) \
                         redis.call('ZADD', 'running', 1, job) return job";

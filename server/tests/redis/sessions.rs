@@ -18,6 +18,34 @@ fn commands_can_be_typed_as_text() {
 }
 
 #[test]
+fn each_pipelined_transaction_has_the_replies_that_it_would_have_alone() {
+    let server = Server::start();
+    let mut client = server.connect();
+    let blocks = [
+        ("INCR n\r\nRPUSH l a", "+QUEUED +QUEUED *2 :1 :1"),
+        (
+            "INCR l\r\nINCR n",
+            "+QUEUED +QUEUED *2 -WRONGTYPE~Operation~against~a~key~holding~the~wrong~kind~of~value :2",
+        ),
+        ("LPOP l\r\nGET n", "+QUEUED +QUEUED *2 $1 a $1 2"),
+        (
+            "INCR n\r\nGET",
+            "+QUEUED -ERR~wrong~number~of~arguments~for~'get'~command \
+             -EXECABORT~Transaction~discarded~because~of~previous~errors.",
+        ),
+        ("INCR n", "+QUEUED *1 :3"),
+        ("PUBLISH c m", "+QUEUED *1 :0"),
+    ];
+    client.send(&blocks.map(|(commands, _)| format!("MULTI\r\n{commands}\r\nEXEC")).join("\r\n"));
+    blocks.iter().for_each(|(_, replies)| client.expect(&format!("+OK {replies}")));
+
+    // A watched key concerns only the first block.
+    client.check("WATCH n", "+OK");
+    server.connect().check("INCR n", ":4");
+    client.check(&["MULTI\r\nINCR n\r\nEXEC"; 3].join("\r\n"), "+OK +QUEUED *-1 +OK +QUEUED *1 :5 +OK +QUEUED *1 :6");
+}
+
+#[test]
 fn exec_does_nothing_if_a_watched_key_has_changed() {
     let server = Server::start();
     let (mut client, mut other) = (server.connect(), server.connect());

@@ -29,10 +29,23 @@ pub enum Cut {
     OneWay,
 }
 
+/// Each datagram repeats the handshakes that a real link sends only once. They take none of its bandwidth.
+const HANDSHAKES_BYTES: usize = 400;
+
+/// A fault of the connections that one node opens to another, as a firewall causes it. The connections that the other
+/// node opens still work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Block {
+    NewConnections,
+    /// An open connection stays open, and delivers nothing.
+    AllConnections,
+}
+
 /// The way from one host to another.
 #[derive(Default)]
 struct Path {
     cut: Cut,
+    block: Option<Block>,
     /// Additional latency: until when, and how much. Datagrams stay in order.
     clog: (u64, u64),
     /// The number of sent datagrams.
@@ -59,6 +72,10 @@ pub struct Network {
     waited: u64,
     /// The number of sent datagrams.
     pub sent: u64,
+    /// What each node can receive from the others, in bytes per millisecond, if that is limited.
+    bandwidth: Option<u64>,
+    /// For each receiver, when its link has carried all that was sent so far, in microseconds.
+    busy_until_us: Vec<u64>,
 }
 
 impl Network {
@@ -66,7 +83,17 @@ impl Network {
     pub fn new(rng: Rng, rates: NetworkPlan, hosts: usize) -> Network {
         let paths = (0..hosts).map(|_| (0..hosts).map(|_| Path::default()).collect()).collect();
         let delayed = (0..hosts).map(|_| SortedMap::new()).collect();
-        Network { rng, rates, paths, delayed, in_order: false, waited: 0, sent: 0 }
+        Network {
+            rng,
+            rates,
+            paths,
+            delayed,
+            in_order: false,
+            waited: 0,
+            sent: 0,
+            bandwidth: None,
+            busy_until_us: vec![0; hosts],
+        }
     }
 
     /// Records that the driver cuts or heals a path.
@@ -77,6 +104,32 @@ impl Network {
     /// Returns whether the path between two hosts is cut in any direction.
     pub fn is_cut(&self, one: usize, other: usize) -> bool {
         self.paths[one][other].cut != Cut::None || self.paths[other][one].cut != Cut::None
+    }
+
+    /// Blocks the connections from one host to another, or lets them through again.
+    pub(crate) fn set_block(&mut self, from: usize, to: usize, block: Option<Block>) {
+        self.paths[to][from].block = block;
+    }
+
+    /// Returns whether one host can open a connection to another.
+    pub(crate) fn connects(&self, from: usize, to: usize) -> bool {
+        self.paths[to][from].block.is_none() && self.paths[to][from].cut == Cut::None
+    }
+
+    /// Returns whether an open connection from one host to another drops all that it is given.
+    pub(crate) fn swallows(&self, from: usize, to: usize) -> bool {
+        self.paths[to][from].block == Some(Block::AllConnections)
+    }
+
+    /// Limits what each node can receive from the others, in bytes per millisecond. Its queue has no limit.
+    pub(crate) fn set_bandwidth(&mut self, bytes_per_ms: Option<u64>) {
+        self.bandwidth = bytes_per_ms;
+    }
+
+    /// Ends all blocks, and the limit of the bandwidth.
+    pub(crate) fn heal_links(&mut self) {
+        self.bandwidth = None;
+        self.paths.iter_mut().flatten().for_each(|path| path.block = None);
     }
 
     /// Delays everything that is sent on these paths until `until_ms`.
@@ -127,6 +180,14 @@ impl Network {
         if until_ms > now_ms {
             faults.record(Fault::Clogged);
             not_before_ms = not_before_ms.max(until_ms.min(now_ms.saturating_add(by_ms)));
+        }
+        let busy_until_us = &mut self.busy_until_us[to];
+        // After the end of a limit, the queue still drains in order.
+        if between_nodes && (self.bandwidth.is_some() || *busy_until_us > now_ms * 1_000) {
+            let bytes = body.len().saturating_sub(HANDSHAKES_BYTES) as u64;
+            let takes_us = self.bandwidth.map_or(0, |bytes_per_ms| bytes * 1_000 / bytes_per_ms);
+            *busy_until_us = (*busy_until_us).max(now_ms * 1_000) + takes_us;
+            not_before_ms = not_before_ms.max(*busy_until_us / 1_000);
         }
         path.sent += 1;
         let number = path.sent;

@@ -78,8 +78,6 @@ impl Plan {
                 let round_trip_bytes = (self.clients.value_bytes_max as usize / 2).max(400);
                 value * (round_trip_bytes / self.knob(Knob::PieceBytes).unwrap_or(round_trip_bytes)).max(1)
             }
-            // A link sends one fragment in each step, and a chunk must arrive before its transfer is given up.
-            Knob::FragmentBytes if self.timing.snapshot_resume_timeout_ms < 5_000 => value.max(3_000),
             _ => value,
         })
     }
@@ -101,6 +99,7 @@ fn slows_large_work(knob: Knob) -> bool {
     use Knob::*;
     matches!(knob, ExpiredPerEntry | PendingBytes | AppliedChangesBytes | CountedBytes | ExaminedChanges | PastPageKeys)
         || matches!(knob, PieceBytes | SlicesPerPortion | PiecesUnderWay | FragmentBytes | ExpensiveBytes | WindowWork)
+        || knob == LinkWindowBytes
 }
 
 fn small_values(knob: Knob) -> &'static [usize] {
@@ -128,6 +127,7 @@ fn small_values(knob: Knob) -> &'static [usize] {
         Knob::ExpensiveBytes => &[400, 4_000],
         Knob::WindowWork => &[256, 4_000],
         Knob::FragmentBytes => &[300, 3_000],
+        Knob::LinkWindowBytes => &[1_000, 4_000],
     }
 }
 

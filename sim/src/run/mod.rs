@@ -19,7 +19,7 @@ use crate::driver::DriverKind;
 use crate::faults::Faults;
 use crate::plan::Plan;
 use crate::rng::Rng;
-use crate::scenarios::{Scenario, add_puts};
+use crate::scenarios::{Scenario, add_puts, links};
 use crate::timeline::Timeline;
 use crate::trace::coverage::Coverage;
 use crate::trace::{Mark, Text, first_difference};
@@ -201,6 +201,10 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
     // This false reply fails each read and each release of a lock, so its clients would wait forever.
     if can_raise_format && plan.false_reply != Some(FalseReply::TwoHolders) {
         serve_waiting_clients(world)?;
+    }
+    links::await_readiness(world, &serving)?;
+    if stay_down.is_empty() {
+        links::run(world, plan)?;
     }
     if let Some(scenario) = Scenario::draw(plan) {
         scenario.run(world, plan)?;

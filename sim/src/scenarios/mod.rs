@@ -17,6 +17,7 @@ mod clocks;
 mod corrupted_stores;
 mod deposed_leader;
 mod idle_cluster;
+pub(crate) mod links;
 mod lost_stores;
 mod membership;
 mod outdated_members;

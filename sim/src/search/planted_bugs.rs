@@ -108,6 +108,10 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::CopyRestoredByDefault, "a restore takes the fork of the original by default, or asks", 13),
     (ExtraMutation::DeletionsNotNoted, "an undelivered pop goes back unless its key was deleted", 13),
     (ExtraMutation::CollectionsNotAged, CONTENTS, 0),
+    (ExtraMutation::HeartbeatsWaitBehindData, "neither load nor an election makes a node unready", 0),
+    (ExtraMutation::HeardLeaderIsInReach, "a ready node serves every group that has a quorum", 0),
+    (ExtraMutation::UnsteadyLeaderStays, "a leader whose links keep failing is replaced", 0),
+    (ExtraMutation::LinksNotRelayed, "a node that reaches a quorum and has caught up is ready", 0),
 ];
 
 /// A planted bug with a mutation of either type.
@@ -214,6 +218,7 @@ mod tests {
                 "each request is answered once",
                 "large values are as they were written",
                 "leaders are spread evenly",
+                "load never costs a leader",
                 "other writes starve no task",
                 "queues are bounded",
                 "replicas agree though peers lie",

@@ -37,6 +37,8 @@ pub struct Trace {
     text: Text,
     lines: VecDeque<String>,
     recorder: Option<Recorder>,
+    /// The messages of the timeline that have waited for their frames.
+    pub(crate) waited: std::collections::BTreeSet<crate::timeline::MessageId>,
     now_ms: u64,
 }
 
@@ -59,7 +61,16 @@ impl Trace {
             Text::Timeline(filter) => Some(Recorder::new(filter)),
             Text::None | Text::Last(_) | Text::Print => None,
         };
-        Trace { hash: 0, events: 0, marks: Vec::new(), text, lines: VecDeque::new(), recorder, now_ms: 0 }
+        Trace {
+            hash: 0,
+            events: 0,
+            marks: Vec::new(),
+            text,
+            lines: VecDeque::new(),
+            recorder,
+            waited: Default::default(),
+            now_ms: 0,
+        }
     }
 
     /// Sets the simulated time of the next events.

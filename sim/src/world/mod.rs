@@ -1,6 +1,7 @@
 //! A world: its nodes and clients, which run as hosts of a driver, and the faults that hit them.
 
 mod inspection;
+mod link_faults;
 mod membership;
 mod quorum_loss;
 mod round_faults;
@@ -61,6 +62,7 @@ pub struct World {
     fault_schedule: FaultSchedule,
     targeted_faults: TargetedFaults,
     round_faults: round_faults::RoundFaults,
+    link_faults: link_faults::LinkFaults,
     operator: Operator,
     pub(crate) backups: Option<Backups>,
     /// For each path from one host to another: the number of faults that cut it now.
@@ -98,6 +100,7 @@ impl World {
             fault_schedule: FaultSchedule::new(plan.clone()),
             targeted_faults: TargetedFaults::new(&plan),
             round_faults: round_faults::RoundFaults::new(&plan),
+            link_faults: link_faults::LinkFaults::new(&plan),
             cuts: SortedMap::new(),
             has_faults: Rc::new(Cell::new(true)),
             epoch: 0,
@@ -145,6 +148,7 @@ impl World {
         }
         self.inject_targeted_faults(now_ms);
         self.inject_round_faults(now_ms);
+        self.inject_link_faults(now_ms);
         self.operate(now_ms);
         self.start_due(now_ms);
         // The panic hook has already printed the panic.
@@ -424,6 +428,7 @@ impl World {
         });
         self.heal_paths(paths);
         let now_ms = self.now_ms();
+        self.heal_links();
         self.shared.borrow_mut().network.unclog();
         self.shared.borrow_mut().network.in_order = true;
         self.shared.borrow_mut().network.rates = NetworkPlan { loss: 0, duplication: 0, delay: 0, ..self.plan.network };

@@ -71,6 +71,10 @@ pub(in crate::machine) struct KeptReply {
 }
 
 impl KeptReply {
+    pub(super) fn has_expired(&self, clock_ms: u64) -> bool {
+        KnownKey { index: self.index, made_ms: self.made_ms, bytes: 0 }.has_expired(clock_ms)
+    }
+
     fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEADER_BYTES + self.tenant.map_or(0, |_| TENANT_BYTES) + self.reply.len());
         out.put_u8(if self.tenant.is_some() { FORMAT } else { FORMAT_WITHOUT_TENANT });

@@ -1,9 +1,11 @@
 //! What the two sides of a snapshot's transfer remember. Each peer that needs a snapshot gets one
-//! transfer, with one chunk under way.
+//! transfer, with a bounded window of chunks under way, so that distance does not limit its rate.
 //!
-//! A transfer survives a broken link: the sender keeps the view and the chunk under way for a
-//! while, and sends that chunk again on the next link. The receiver knows from its store how far it
+//! A transfer survives a broken link: the sender keeps the view and the chunks under way for a
+//! while, and sends these chunks again on the next link. The receiver knows from its store how far it
 //! is, so it may even restart meanwhile. If that has cost it chunks, the sender goes back to them.
+
+use std::collections::VecDeque;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -16,6 +18,25 @@ use crate::replica::snapshot::progress::Pace;
 use crate::sorted::SortedMap;
 use crate::storage_jobs::{Origin, SnapshotMeta, Staged};
 use crate::types::{LogIndex, NodeId, Ticket};
+
+/// A sender reads no further chunk while so many are not confirmed, or while they have so many bytes. The default rate of
+/// 64 MiB per second needs 5 MiB at a round trip of 80 ms.
+const WINDOW_CHUNKS_MAX: usize = 32;
+const WINDOW_BYTES_MAX: usize = 8 << 20;
+
+/// Chunks with consecutive numbers, each with whether it is the last one of its snapshot.
+#[derive(Default)]
+pub(super) struct Chunks(pub VecDeque<(Bytes, bool)>);
+
+impl Chunks {
+    pub(super) fn bytes(&self) -> usize {
+        self.0.iter().map(|(data, _)| data.len()).sum()
+    }
+
+    fn fills_window(&self) -> bool {
+        self.0.len() >= WINDOW_CHUNKS_MAX || self.bytes() >= WINDOW_BYTES_MAX
+    }
+}
 
 /// The snapshots that a replica sends.
 #[derive(Default)]
@@ -39,14 +60,16 @@ pub(super) struct Transfer {
     pub meta: Option<SnapshotMeta>,
     /// Raft's message about the snapshot. It waits until all chunks have arrived.
     pub announcement: Option<Message>,
-    /// The number of the current chunk.
+    /// The number of the first chunk that is not confirmed.
     pub chunk: u64,
+    /// The chunks from that one on that are under way. Their data is kept for the case that the link breaks.
+    pub unconfirmed: Chunks,
     pub step: Step,
     /// Whether there is a link to the peer.
     pub linked: bool,
     /// The time of the last progress, in ms.
     pub active_ms: u64,
-    /// When a chunk was last sent, in ms.
+    /// Since when the first unconfirmed chunk has been awaited, in ms.
     pub sent_ms: u64,
     /// Since when it waits for another transfer to the same peer, in ms.
     pub waits_ms: Option<u64>,
@@ -56,16 +79,15 @@ pub(super) struct Transfer {
     pub pace: Pace,
 }
 
-/// The progress of a transfer's current chunk.
+/// The progress of a transfer's next chunk.
 #[derive(PartialEq, Eq)]
 pub(super) enum Step {
     /// It waits to be read.
     Due,
     /// It is being read. Also the step of a transfer that Raft has not announced yet.
     Reading,
-    /// It is under way. Has its data, for the case that the link breaks, and whether it is the last
-    /// chunk.
-    Sent(Bytes, bool),
+    /// There is none, or the window has no room for it.
+    Held,
     /// All chunks have arrived, and Raft's announcement is under way. The view is closed. The
     /// entries after the snapshot are kept for the peer.
     Announced,
@@ -80,6 +102,12 @@ impl Transfer {
     /// Returns whether the view is open, but Raft has not announced the snapshot.
     pub(super) fn is_only_offered(&self) -> bool {
         self.meta.is_some() && self.announcement.is_none()
+    }
+
+    /// Returns the step of the next chunk, while none is being read. An older peer takes one chunk at a time.
+    pub(super) fn next_step(&self, has_window: bool) -> Step {
+        let is_held = self.unconfirmed.0.back().is_some_and(|(_, last)| *last || !has_window);
+        if is_held || self.unconfirmed.fills_window() { Step::Held } else { Step::Due }
     }
 
     pub(super) fn waits_for_turn(&self) -> bool {
@@ -119,6 +147,7 @@ impl Sending {
             meta: None,
             announcement: None,
             chunk: 0,
+            unconfirmed: Chunks::default(),
             step: Step::Reading,
             linked: true,
             active_ms: now_ms,
@@ -174,7 +203,7 @@ impl Sending {
 
     /// Returns the peers that have not answered a chunk which was sent before `before_ms`.
     pub(super) fn unanswered(&self, before_ms: u64) -> Vec<NodeId> {
-        let is_late = |transfer: &Transfer| matches!(transfer.step, Step::Sent(..)) && transfer.sent_ms < before_ms;
+        let is_late = |transfer: &Transfer| !transfer.unconfirmed.0.is_empty() && transfer.sent_ms < before_ms;
         self.all().filter(|(_, transfer)| is_late(transfer)).map(|(peer, _)| peer).collect()
     }
 
@@ -221,6 +250,8 @@ pub(super) struct Receiving {
     origin: Option<Origin>,
     /// The chunk that is being staged, and whether it is the last.
     staging: Option<(u64, bool)>,
+    /// The chunks after that one, which wait for the store.
+    early: Chunks,
     next_chunk: u64,
     /// The last key of the chunks that are staged or being staged.
     pub last_key: Option<Bytes>,
@@ -250,6 +281,7 @@ impl Receiving {
         Receiving {
             origin: Some(origin),
             staging: None,
+            early: Chunks::default(),
             next_chunk,
             last_key: None,
             complete,
@@ -277,6 +309,22 @@ impl Receiving {
 
     pub(super) fn is_staging(&self) -> bool {
         self.staging.is_some()
+    }
+
+    /// Returns whether a chunk comes after the one that is being staged. It is kept if it is the next one, and the
+    /// window has room.
+    pub(super) fn defer(&mut self, origin: &Origin, chunk: u64, last: bool, data: &Bytes) -> bool {
+        let Some((staging, _)) = self.staging else { return false };
+        let is_later = self.origin.as_ref() == Some(origin) && chunk > staging;
+        if is_later && chunk - staging - 1 == self.early.0.len() as u64 && !self.early.fills_window() {
+            self.early.0.push_back((data.clone(), last));
+        }
+        is_later
+    }
+
+    /// Takes the chunks that were deferred.
+    pub(super) fn take_deferred(&mut self) -> Chunks {
+        std::mem::take(&mut self.early)
     }
 
     /// Decides what to do with a chunk.

@@ -12,7 +12,8 @@ use crate::replica::{Replica, Turn};
 use crate::storage_jobs::job::StorageJob;
 use crate::storage_jobs::{Origin, SnapshotMeta, is_chunk_of, last_key_in_chunk};
 use crate::types::{NodeId, Ticket};
-use crate::wire::envelope::Body;
+use crate::wire::envelope::{Body, Envelope};
+use crate::wire::format::FORMAT_WITH_FLOW_CONTROL;
 
 /// How many times longer a member may take to install a snapshot than to stage a chunk. One that has
 /// diverged first reads all its data.
@@ -27,6 +28,11 @@ fn patience_ms(transfer: &Transfer, timing: &Timing) -> u64 {
         Transfer { step: Step::Announced, .. } => INSTALL_PATIENCE * linked_ms,
         _ => linked_ms,
     }
+}
+
+/// Returns whether a peer takes further chunks before it has confirmed the first.
+fn has_window(peer: NodeId, turn: &Turn) -> bool {
+    turn.formats.get(&peer).is_some_and(|format| turn.config.format.min(*format) >= FORMAT_WITH_FLOW_CONTROL)
 }
 
 /// The time within which a request for a snapshot is repeated.
@@ -58,7 +64,7 @@ impl Replica {
         }
         // A full outbox may have dropped the chunk or its answer.
         for peer in self.snapshots.sending.unanswered(ago(timing.snapshot_ack_timeout_ms)) {
-            self.send_chunk(peer, turn);
+            self.send_chunks(peer, 0, turn);
         }
         for peer in self.snapshots.sending.due() {
             self.read_chunk(peer, turn);
@@ -163,7 +169,7 @@ impl Replica {
         // A transfer that waits here is not stuck.
         let now_ms = turn.now.mono_ms;
         transfer.active_ms = now_ms;
-        if !turn.transfers.may_continue(peer, self.group, transfer.bytes) {
+        if !turn.transfers.may_continue(peer, self.group, transfer.bytes + transfer.unconfirmed.bytes() as u64) {
             // After a long wait, a new transfer costs less than keeping the view and the log after
             // it.
             if now_ms >= *transfer.waits_ms.get_or_insert(now_ms) + turn.config.timing.snapshot_resume_timeout_ms {
@@ -189,24 +195,24 @@ impl Replica {
         };
         let limits = &turn.config.transfer;
         turn.transfers.correct(limits.chunk_bytes, data.len(), limits.bytes_per_second);
-        transfer.step = Step::Sent(data, last);
+        let earlier = transfer.unconfirmed.0.len();
+        transfer.unconfirmed.0.push_back((data, last));
+        transfer.step = transfer.next_step(has_window(peer, turn));
         transfer.active_ms = turn.now.mono_ms;
-        self.send_chunk(peer, turn);
+        self.send_chunks(peer, earlier, turn);
     }
 
-    /// Sends the current chunk, for the first time or again.
-    fn send_chunk(&mut self, peer: NodeId, turn: &mut Turn) {
+    /// Sends the unconfirmed chunks after the first `skipped` ones, for the first time or again.
+    fn send_chunks(&mut self, peer: NodeId, skipped: usize, turn: &mut Turn) {
         let Some(transfer) = self.snapshots.sending.to(peer).filter(|transfer| transfer.linked) else { return };
-        let (Some(meta), Step::Sent(data, last)) = (&transfer.meta, &transfer.step) else { return };
-        let body = Body::SnapshotChunk {
-            transfer: transfer.id,
-            meta: meta.clone(),
-            chunk: transfer.chunk,
-            last: *last,
-            data: data.clone(),
-        };
-        transfer.sent_ms = turn.now.mono_ms;
-        self.send(peer, body, turn);
+        let Some(meta) = &transfer.meta else { return };
+        for (chunk, (data, last)) in (transfer.chunk..).zip(transfer.unconfirmed.0.iter().cloned()).skip(skipped) {
+            let body = Body::SnapshotChunk { transfer: transfer.id, meta: meta.clone(), chunk, last, data };
+            turn.out.push(Output::Send(peer, Envelope { group: self.group, body }));
+        }
+        if skipped == 0 {
+            transfer.sent_ms = turn.now.mono_ms;
+        }
     }
 
     /// The link to a peer broke: its transfer waits for a new link, unless a new transfer is as
@@ -237,7 +243,7 @@ impl Replica {
                 let announcement = announcement.clone();
                 self.send(peer, Body::Raft(announcement), turn);
             }
-            _ => self.send_chunk(peer, turn),
+            _ => self.send_chunks(peer, 0, turn),
         }
     }
 
@@ -259,12 +265,13 @@ impl Replica {
     ) {
         let Some(transfer) = self.snapshots.sending.to(peer).filter(|transfer| transfer.id == id) else { return };
         // The peer repeats its position when it gets the chunk that is being read.
-        let (Some(meta), Step::Sent(..)) = (&transfer.meta, &transfer.step) else { return };
+        let (Some(meta), Step::Due | Step::Held) = (&transfer.meta, &transfer.step) else { return };
         turn.out.push(Output::Report(Event::SnapshotResumed(self.group, peer, meta.index)));
         transfer.id = continued_id(meta, &start);
         // A peer that has restarted does not know the size of the chunks that it has kept.
         transfer.bytes = bytes.max(transfer.bytes / transfer.chunk.max(1) * start.chunk.min(transfer.chunk));
         transfer.chunk = start.chunk;
+        transfer.unconfirmed.0.clear();
         transfer.step = Step::Due;
         transfer.pace = Default::default();
         turn.transfers.outputs.seeks.push((transfer.ticket, start));
@@ -274,22 +281,27 @@ impl Replica {
     pub(crate) fn snapshot_ack(&mut self, peer: NodeId, id: u64, chunk: u64, accepted: bool, turn: &mut Turn) {
         let Some(transfer) = self.snapshots.sending.to(peer).filter(|transfer| transfer.id == id) else { return };
         if accepted && chunk < transfer.chunk.saturating_sub(1) {
-            // The peer has lost chunks in a restart. It answers the current one with its position.
-            return self.send_chunk(peer, turn);
+            // The peer has lost chunks in a restart. It answers the current ones with its position.
+            return self.send_chunks(peer, 0, turn);
         }
-        if chunk != transfer.chunk {
+        if chunk < transfer.chunk || transfer.unconfirmed.0.is_empty() {
             return;
         }
-        let Step::Sent(data, last) = &transfer.step else { return };
         if !accepted {
             return self.abandon_snapshot(peer, RestartReason::Refused, turn);
         }
-        transfer.active_ms = turn.now.mono_ms;
-        transfer.bytes += data.len() as u64;
-        if !last {
-            transfer.chunk += 1;
-            transfer.step = Step::Due;
-            return self.read_chunk(peer, turn);
+        let mut is_complete = false;
+        while let Some((data, last)) = transfer.unconfirmed.0.pop_front_if(|_| transfer.chunk <= chunk) {
+            transfer.bytes += data.len() as u64;
+            transfer.chunk += u64::from(!last);
+            is_complete = last;
+        }
+        (transfer.active_ms, transfer.sent_ms) = (turn.now.mono_ms, turn.now.mono_ms);
+        if !is_complete {
+            if transfer.step == Step::Held {
+                transfer.step = transfer.next_step(has_window(peer, turn));
+            }
+            return;
         }
         transfer.step = Step::Announced;
         let Transfer { ticket, meta, announcement, bytes, begun_ms, .. } = transfer;
@@ -350,10 +362,13 @@ impl Replica {
         if self.is_installing() || self.raft.is_leader() {
             return;
         }
+        let origin = Origin { from, transfer, meta: meta.clone() };
+        if self.snapshots.receiving.defer(&origin, chunk, last, &data) {
+            return;
+        }
         if turn.disk_spaces.is_exhausted() || !is_chunk_of(data.clone(), self.group, meta, chunk, last) {
             return self.send(from, Body::SnapshotAck { transfer, chunk, accepted: false }, turn);
         }
-        let origin = Origin { from, transfer, meta: meta.clone() };
         let bytes = self.snapshots.receiving.progress().map_or(0, |(_, bytes, _)| bytes);
         // While a chunk is being staged, the position is open, and without a link it cannot be told. The sender
         // repeats its chunk.
@@ -368,7 +383,11 @@ impl Replica {
         match self.snapshots.receiving.chunk(&origin, chunk, last, turn.now.mono_ms) {
             ChunkVerdict::Ignore => {}
             ChunkVerdict::Refuse => self.send(from, Body::SnapshotAck { transfer, chunk, accepted: false }, turn),
-            ChunkVerdict::Confirm => self.send(from, Body::SnapshotAck { transfer, chunk, accepted: true }, turn),
+            ChunkVerdict::Confirm => {
+                // The number of an earlier chunk would tell the sender that the later ones were lost.
+                let chunk = chunk.max(self.snapshots.receiving.chunks().saturating_sub(1));
+                self.send(from, Body::SnapshotAck { transfer, chunk, accepted: true }, turn);
+            }
             ChunkVerdict::Stage => {
                 // A snapshot that waits for another one begins again as a matter of course.
                 if chunk == 0 && staged_bytes > 4 * BESIDE_BYTES_MAX {
@@ -388,11 +407,14 @@ impl Replica {
         if chunk == 0 {
             self.purge.request();
         }
-        if let Some(Origin { from, transfer, .. }) = self.snapshots.receiving.staged(chunk, accepted) {
-            self.send(from, Body::SnapshotAck { transfer, chunk, accepted }, turn);
-            if !accepted {
-                turn.out.push(Output::Storage(StorageJob::SnapshotForget { group: self.group }));
-            }
+        let deferred = self.snapshots.receiving.take_deferred();
+        let Some(Origin { from, transfer, meta }) = self.snapshots.receiving.staged(chunk, accepted) else { return };
+        self.send(from, Body::SnapshotAck { transfer, chunk, accepted }, turn);
+        if !accepted {
+            return turn.out.push(Output::Storage(StorageJob::SnapshotForget { group: self.group }));
+        }
+        for (next, (data, last)) in (chunk + 1..).zip(deferred.0) {
+            self.receive_chunk(from, (transfer, next, last), &meta, data, turn);
         }
     }
 }

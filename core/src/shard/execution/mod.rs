@@ -147,7 +147,7 @@ impl Shard {
         let Some(replica) = self.replicas.get_mut(&group) else {
             return out.push(Output::Report(Event::MessageRejected(from, group, "no such group on this shard")));
         };
-        replica.reachability.heard(from);
+        replica.hear(from, self.peers_up.contains(&from));
         // The origin may not reach the leader itself.
         let leader = replica.route_to_leader(&self.peers_up, &self.config.timing, false);
         match (message.content, leader.filter(|leader| from == origin && *leader != origin)) {

@@ -41,6 +41,7 @@ impl BucketRights {
             | ReadOp::Imports { .. }
             | ReadOp::Growing { .. }
             | ReadOp::States { .. }
+            | ReadOp::KeptReply { .. }
             | ReadOp::ScanNext { .. }
             | ReadOp::ScanEnd { .. }
             | ReadOp::ListBuckets { .. }

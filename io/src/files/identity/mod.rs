@@ -157,6 +157,11 @@ impl Identity {
         })
     }
 
+    /// Returns whether this founder has agreed on an id with the others, or is about to. Early versions did not.
+    pub(crate) fn is_founded_with_id(&self) -> bool {
+        self.awaits_id || self.unique_id.is_some()
+    }
+
     /// Reads the identity of the node in a data directory. Returns `None` if there is none.
     pub(crate) fn of(data_dir: &Path) -> Result<Option<Identity>, IdentityError> {
         let path = data_dir.join(IDENTITY_FILE);

@@ -2,7 +2,7 @@
 //!
 //! A voter counts only if it proves that it works: it answers, follows the leader, has disk space, syncs a
 //! write, and has applied all that was committed when the check began. Older versions report all of that except
-//! the sync, so the check also guards an upgrade.
+//! the sync, so the check also guards an upgrade. Of two voters whose link the stopping member relays, only one counts.
 
 use std::time::Duration;
 
@@ -118,13 +118,27 @@ impl Check<'_> {
         now.or_else(before).or_else(|| Some(format!("after the pending removal, {}", later()?)))
     }
 
+    /// Describes a link between this voter and one with a lower id that needs the stopping member as its relay.
+    fn cut_from(&self, voter: u64, voters: &[u64]) -> Option<String> {
+        let describe = |from: u64, to: u64| {
+            let status = self.latest.of(from)?;
+            let peer = status.members.iter().find(|member| member.id == to && member.relayed_by == self.stopping)?;
+            Some(format!("{} reaches {} only through it", status.name, peer.name))
+        };
+        let mut lower = voters.iter().copied().filter(|other| *other < voter);
+        lower.find_map(|other| describe(voter, other).or_else(|| describe(other, voter)))
+    }
+
     fn lack_of_quorum(&self, group: u32, voters: &[u64], works: impl Fn(u64) -> bool) -> Option<String> {
         let others = voters.iter().copied().filter(|&voter| voter != self.stopping);
-        let (working, failing): (Vec<u64>, Vec<u64>) = others.partition(|&voter| works(voter));
+        let (working, failing): (Vec<u64>, Vec<u64>) =
+            others.partition(|&voter| works(voter) && self.cut_from(voter, voters).is_none());
         if voters.is_empty() || 2 * working.len() > voters.len() {
             return None;
         }
-        let mut causes: Vec<String> = failing.iter().map(|&voter| self.latest.describe_lag(voter, group)).collect();
+        let cause =
+            |&voter: &u64| self.cut_from(voter, voters).unwrap_or_else(|| self.latest.describe_lag(voter, group));
+        let mut causes: Vec<String> = failing.iter().map(cause).collect();
         if causes.is_empty() {
             causes
                 .push(if voters.len() == 1 { "it is the only voter" } else { "a quorum needs both voters" }.to_owned());

@@ -52,6 +52,11 @@ impl Verdict {
             let has_joined = |member: &Member| matches!(member.role(), Role::Voter | Role::ReadReplica);
             name("not ready", &|member| has_joined(member) && survey.of(member.id).is_some_and(|it| !is_ready(it)));
         }
+        for from in status.members.iter().filter_map(|member| survey.of(member.id)) {
+            for to in from.members.iter().filter(|member| member.relayed_by != 0) {
+                problems.push(format!("{} reaches {} only through another member", from.name, to.name));
+            }
+        }
         let (health, exit, conclusion) = if lacks_quorum {
             ("unavailable", Exit::Unavailable, format!("a majority needs {} of the {all} voters", all / 2 + 1))
         } else if leaderless > 0 || groups == 0 {

@@ -1241,6 +1241,9 @@ pub struct Member {
     /// The newest data format that the member's version reads. 0 if the member is not reachable.
     #[prost(uint32, tag = "10")]
     pub format: u32,
+    /// The id of the member through which the node that answers reaches this one. 0 if it has a direct link, or none.
+    #[prost(uint64, tag = "11")]
+    pub relayed_by: u64,
 }
 /// Nested message and enum types in `Member`.
 pub mod member {
@@ -1323,7 +1326,8 @@ pub struct GroupStatus {
     /// The ids of the members that must catch up before a leaving voter is removed. Only the leader knows them.
     #[prost(uint64, repeated, tag = "11")]
     pub removal_waits_for: ::prost::alloc::vec::Vec<u64>,
-    /// Whether this node's replica has caught up, advances, and votes if it will. Older versions do not send it.
+    /// Whether this node's replica has caught up, advances, reaches a quorum, and votes if it will.
+    /// Older versions do not send it.
     #[prost(bool, optional, tag = "12")]
     pub ready: ::core::option::Option<bool>,
 }

@@ -124,6 +124,11 @@ pub(crate) struct Watched {
 }
 
 impl Watched {
+    /// Returns whether the next `EXEC` has no condition.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.keys.is_empty() && !self.has_failed
+    }
+
     /// Makes the next `EXEC` fail.
     pub(crate) fn fail(&mut self) {
         *self = Watched { has_failed: true, ..Watched::default() };

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 use drey_core::system::Vote;
 use drey_core::{Error, NodeId};
 use drey_io::NodeHandle;
-use drey_io::internal::{is_stalled, members, readiness, state_of};
+use drey_io::internal::{is_stalled, members, readiness, replicas, state_of};
 use drey_service::{Backend, Call};
 use futures_lite::future::block_on;
 use prost::Message;
@@ -33,8 +33,8 @@ pub use settings::{ExtraPort, FailoverSettings};
 pub(crate) use settings::{Mode, host_and_port};
 
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// A node whose groups have all been without a leader for so long has lost the majority. They keep
-/// their leaders for the first second of a cut.
+/// A node whose replicas have all been out of touch with a quorum for so long has lost the majority. They notice a cut
+/// after a second.
 const LEADERLESS_MAX: Duration = Duration::from_secs(2);
 /// How long a node that stops waits for the commands in progress.
 const HAND_OVER_MAX: Duration = Duration::from_secs(1);
@@ -120,10 +120,8 @@ impl Majority {
         let shared = &state_of::<NodeState>(node);
         let is_ready = readiness(node).buckets;
         self.has_been_ready |= is_ready;
-        let has_leader = || {
-            block_on(node.status()).is_ok_and(|status| status.groups.iter().any(|(_, group)| group.leader.is_some()))
-        };
-        self.leaderless_since = (!is_ready && !has_leader()).then(|| self.leaderless_since.unwrap_or(Instant::now()));
+        let is_in_touch = is_ready || !replicas(node, |replica| replica.report.is_in_touch).is_empty();
+        self.leaderless_since = (!is_in_touch).then(|| self.leaderless_since.unwrap_or(Instant::now()));
         let is_cut_off = self.leaderless_since.is_some_and(|since| since.elapsed() >= LEADERLESS_MAX);
         if node.has_stopped() {
             return;

@@ -2,7 +2,8 @@
 //!
 //! Any node serves any command, so two names at once do no harm, and this needs no log. The nodes
 //! exchange [`Beat`]s, and the naming with the highest epoch wins. A node begins a new epoch only if
-//! no node that it hears has lately heard the named one. So one cut link changes nothing.
+//! no node that it hears has lately heard the named one. So one cut link changes nothing. A node that was cut off
+//! itself first listens for that long, so that its return changes nothing either.
 
 use std::cmp::Reverse;
 
@@ -31,6 +32,8 @@ pub(super) struct Naming {
     pub named: Option<Place>,
     /// When the named node is replaced, unless somebody hears it before.
     due_ms: u64,
+    /// Until when this node replaces no named node, because it has not been ready lately.
+    listens_until_ms: u64,
     peers: SortedMap<u64, Peer>,
 }
 
@@ -78,7 +81,10 @@ impl Naming {
     /// Names a node if that is necessary. The answers to this node's beat must have been heard.
     pub(super) fn decide(&mut self, now_ms: u64) {
         self.confirm(&self.own.clone(), self.health, now_ms);
-        if self.health == Health::Ready && (self.named.is_none() || now_ms >= self.due_ms) {
+        if self.health != Health::Ready {
+            self.listens_until_ms = now_ms + SILENT_MS_MAX;
+        }
+        if self.health == Health::Ready && (self.named.is_none() || now_ms >= self.due_ms.max(self.listens_until_ms)) {
             self.name_another(now_ms);
         } else if self.is_last_resort {
             self.decide_as_last_resort(now_ms);
@@ -180,6 +186,17 @@ mod tests {
             }
             self.all.iter().map(|node| node.named.as_ref().unwrap().id).collect()
         }
+    }
+
+    #[test]
+    fn a_node_that_was_cut_off_names_no_other_at_its_return() {
+        let mut nodes = Nodes::agreed();
+        nodes.all[2].health = Health::Unfit;
+        nodes.run(10_000, &[[0, 2], [1, 2]]);
+        // Its links to the log return before its first exchange of beats.
+        nodes.all[2].health = Health::Ready;
+        nodes.run(500, &[[0, 2], [1, 2]]);
+        assert_eq!(nodes.run(5_000, &[]), [0, 0, 0]);
     }
 
     #[test]

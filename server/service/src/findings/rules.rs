@@ -24,10 +24,11 @@ pub(super) const SLOW_DISK: &str = "slow_disk";
 pub(super) const NO_BACKUP: &str = "no_backup";
 
 /// The most likely causes come first.
-const RULES: [(&str, Rule); 14] = [
+const RULES: [(&str, Rule); 15] = [
     ("little_disk", little_disk),
     (SLOW_DISK, slow_disk),
     ("little_memory", little_memory),
+    ("relayed_link", relayed_links),
     ("slow_link", slow_links),
     ("stalled_copy", stalled_copies),
     ("lagging_member", lagging_members),
@@ -154,6 +155,18 @@ fn little_memory(samples: &Samples) -> Vec<Finding> {
     let (name, used, budget) = (&status.name, format_bytes(status.memory_bytes), format_bytes(*memory_budget_bytes));
     let next = format!("give {name} more memory, and raise its --memory if that is set");
     vec![of_member(name, format!("{name} has little memory"), format!("it uses {used} of its {budget}"), next)]
+}
+
+fn relayed_links(Samples { latest, .. }: &Samples) -> Vec<Finding> {
+    let own = &latest.status.name;
+    let of_link = |(peer, relay): &(NodeId, NodeId)| {
+        let peer = latest.status.members.iter().find(|member| member.id == *peer)?;
+        let (name, relay) = (&peer.name, name_of(latest, *relay)?);
+        let evidence = format!("it reaches {name} only through {relay}, so it now depends on both");
+        let next = format!("check the firewalls and the routes from {own} to {}", peer.address);
+        Some(of_member(own, format!("{own} cannot connect to {name}"), evidence, next))
+    };
+    latest.relayed.iter().filter_map(of_link).collect()
 }
 
 fn slow_links(samples: &Samples) -> Vec<Finding> {

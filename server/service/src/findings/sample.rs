@@ -29,6 +29,8 @@ pub(super) struct Sample {
     /// By shard.
     pub(super) log_writes: Vec<LogProgress>,
     pub(super) round_trips: BTreeMap<NodeId, Durations>,
+    /// The members that the node reaches only through another one, each with that relay.
+    pub(super) relayed: Vec<(NodeId, NodeId)>,
     pub(super) copies: Vec<CopyStatus>,
     pub(super) memory_budget_bytes: u64,
     pub(super) certificate_end_ms: Option<u64>,
@@ -72,6 +74,7 @@ impl Sample {
             log_syncs: measured.log_syncs,
             log_writes,
             round_trips: measured.round_trips,
+            relayed: drey_io::internal::relayed_members(node),
             copies: node.copies(),
             memory_budget_bytes: drey_io::memory_budget(),
             certificate_end_ms: certificate_end(node).map(|end| since_1970(end).as_millis() as u64),

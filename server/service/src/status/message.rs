@@ -56,6 +56,9 @@ async fn of_this_node(call: &Call) -> Result<StatusResponse, Error> {
     for group in &mut status.groups {
         add_readiness(group, replicas.iter().find(|replica| replica.report.group.0 == group.id));
     }
+    for (peer, relay) in drey_io::internal::relayed_members(node) {
+        status.members.iter_mut().filter(|member| member.id == peer.0).for_each(|member| member.relayed_by = relay.0);
+    }
     Ok(StatusResponse {
         ready: Some(call.backend().readiness().is_ready()),
         // Released clients refuse a node whose `cluster` changes, so it keeps the founding id.
@@ -115,6 +118,7 @@ fn member(node: &NodeStatus, member: &Member) -> proto::Member {
         reachable: node.is_reachable(member.id),
         version: node.version_of(member.id).to_owned(),
         format: node.format_of(member.id).unwrap_or_default().into(),
+        relayed_by: 0,
         http_address: String::new(),
         redis_address: String::new(),
     }
@@ -144,7 +148,7 @@ fn group((shard, status): &(ShardId, GroupStatus)) -> proto::GroupStatus {
 }
 
 fn add_readiness(group: &mut proto::GroupStatus, replica: Option<&ReplicaReadiness>) {
-    group.ready = Some(replica.is_some_and(|replica| replica.obstacle.is_none()));
+    group.ready = Some(replica.is_some_and(|replica| replica.is_served && replica.obstacle.is_none()));
     let Some(ReplicaReadiness { report, .. }) = replica else { return };
     let ids = |members: &[NodeId]| members.iter().map(|member| member.0).collect();
     group.voters = ids(&report.voters);

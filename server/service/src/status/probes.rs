@@ -61,6 +61,9 @@ impl Probe {
             Probe::Health => !exclusions.is_serializable,
         };
         match why_not_ready(backend) {
+            Some(why) if needs_leader && lacks_space(backend) => {
+                Err(Error::NotReady(format!("this node waits for disk space, and {why}")))
+            }
             Some(why) if needs_leader => Err(Error::NotReady(why)),
             _ => Ok(()),
         }

@@ -8,14 +8,17 @@
 //!
 //! A node may have moved to another address. Its peers then send to the old one, where nothing
 //! listens, until one side finds the other.
+//!
+//! The acknowledgements of frames travel in the next datagram to their sender. [`ways`] has blocked and relayed links.
 
 mod handshake_cache;
 mod peer;
 mod refusals;
+mod ways;
 
 use std::sync::Arc;
 
-use bytes::{Buf, Bytes};
+use bytes::{Buf, BufMut, Bytes};
 use drey_core::internal::sorted::SortedMap;
 use drey_core::system::Members;
 use drey_core::wire::address_rotation::AddressRotation;
@@ -42,6 +45,8 @@ const CONNECT_MS_MAX: u64 = 2_000;
 const REPORT_MOVE_EVERY_MS: u64 = 1_000;
 /// The approximate size of the handshake and the frame headers of each shard in a datagram.
 const HEADERS_BYTES: usize = 256;
+/// How many fragments of each shard a datagram can have.
+const TAKES_PER_TICK_MAX: usize = 16;
 /// The distance between the link numbers of two processes of a node.
 const LINKS_PER_START: u64 = 1 << 20;
 /// The distance between the link numbers of two peers. A peer that returns gets higher numbers.
@@ -80,6 +85,14 @@ pub struct ReceivedFrame {
     pub envelopes: Vec<Envelope>,
 }
 
+/// The acknowledgement of the frames of one shard's link, up to a sequence number.
+#[derive(Clone, Copy)]
+struct Ack {
+    shard: u32,
+    link: u64,
+    sequence: u64,
+}
+
 /// The links of a process.
 pub struct Links {
     own: Hello,
@@ -97,6 +110,8 @@ pub struct Links {
     /// A buffer for outgoing frames.
     frames: Vec<u8>,
     outbox_bytes_max: usize,
+    /// When the links were last checked for acknowledgements.
+    checked_ms: u64,
     /// The number of messages that were dropped because a queue was full.
     pub dropped_full: u64,
 }
@@ -139,6 +154,7 @@ impl Links {
             lost: Vec::new(),
             frames: Vec::new(),
             outbox_bytes_max,
+            checked_ms: 0,
             dropped_full: 0,
         };
         links.link_to(members);
@@ -186,6 +202,9 @@ impl Links {
             readers: SortedMap::new(),
             out: (0..shards).map(|_| Outbox::bounded(bytes_max)).collect(),
             last: vec![None; shards as usize],
+            has_last_waited: false,
+            acks: Vec::new(),
+            way: Default::default(),
         });
     }
 
@@ -242,11 +261,21 @@ impl Links {
         Some((peer.host, MessageId::Envelope { path, link: peer.link, shard, sequence, place }))
     }
 
+    /// Returns the peer's host, if the last message to it waits for a later frame.
+    pub(crate) fn host_of_waiting(&self, to: NodeId) -> Option<usize> {
+        self.peers.get(&to).filter(|peer| peer.has_last_waited).map(|peer| peer.host)
+    }
+
     /// Queues a message of a shard. It is dropped if the link is down or its queue is full. Returns
     /// the encoded message.
     pub fn send(&mut self, to: NodeId, shard: usize, envelope: &Envelope) -> &[u8] {
         let Some(peer) = self.peers.get_mut(&to) else { return encoded(envelope, &mut self.lost) };
+        peer.has_last_waited = false;
         match peer.out[shard].push(envelope) {
+            Ok((0, bytes)) => {
+                peer.has_last_waited = true;
+                bytes
+            }
             Ok((sequence, bytes)) => {
                 let place = match peer.last[shard] {
                     Some((last, place)) if last == sequence => place + 1,
@@ -285,7 +314,7 @@ impl Links {
         let mut received = Received::default();
         let mut from = None;
         let mut rest = datagram.clone();
-        let (meant_for, address) = take_header(&mut rest)?;
+        let (meant_for, address, mut acks) = take_header(&mut rest)?;
         let is_here = address == self.own.address.as_bytes();
         while !rest.is_empty() {
             let fixed = rest.first_chunk::<FIXED_BYTES>().ok_or("a handshake is cut short")?;
@@ -318,6 +347,9 @@ impl Links {
             }
             from = Some(hello.from);
             let peer = self.peers.get_mut(&hello.from).ok_or("a stranger")?;
+            for Ack { shard, sequence, .. } in acks.drain(..).filter(|ack| ack.link == peer.link) {
+                peer.out[shard as usize].acknowledged(sequence, now_ms);
+            }
             let mut frames = Vec::new();
             while let Some(header) = rest.first_chunk::<{ frame::HEADER_BYTES }>()
                 && rest.starts_with(frame::MAGIC)
@@ -345,7 +377,7 @@ impl Links {
             false => hello.incarnation.0 ^= 1,
         }
         let mut datagram = Vec::new();
-        put_header(self.start, &self.own.address, &mut datagram);
+        put_header(self.start, &self.own.address, &[], &mut datagram);
         datagram.extend_from_slice(&hello.encode());
         frame::encode(link, 1, &[], &mut datagram);
         Some(datagram.into())
@@ -421,26 +453,32 @@ impl Links {
     /// Sends the datagrams of this tick.
     pub fn flush(&mut self, now_ms: u64, mut send: impl FnMut(NodeId, usize, Bytes)) {
         for (&to, peer) in &mut self.peers {
-            let waiting_bytes: usize = peer.out.iter().map(Outbox::waiting_bytes).sum();
+            let is_due = peer.out.iter().any(Outbox::is_due);
             let is_hello_due = peer.sent_ms.is_none_or(|sent_ms| now_ms >= sent_ms + HELLO_EVERY_MS);
-            if waiting_bytes == 0 && !is_hello_due {
+            if !is_due && !is_hello_due && peer.acks.is_empty() {
                 continue;
             }
-            let mut datagram = Vec::with_capacity(HEADERS_BYTES * peer.out.len() + waiting_bytes);
-            put_header(peer.start, &peer.dialed, &mut datagram);
+            let mut datagram = Vec::with_capacity(HEADERS_BYTES * (1 + peer.out.len()));
+            put_header(peer.start, &peer.dialed, &peer.acks, &mut datagram);
+            peer.acks.clear();
             if peer.hellos.is_empty() {
                 let hello = |shard| Hello { to, link: peer.link, shard, ..self.own.clone() }.encode();
                 peer.hellos = (0..self.own.shards).map(hello).collect();
             }
-            if waiting_bytes == 0 {
+            if !is_due {
                 datagram.extend_from_slice(&peer.hellos[0]);
             }
-            for (outbox, hello) in
-                peer.out.iter_mut().zip(&peer.hellos).filter(|(outbox, _)| outbox.waiting_bytes() > 0)
-            {
+            for (outbox, hello) in peer.out.iter_mut().zip(&peer.hellos).filter(|(outbox, _)| outbox.is_due()) {
                 datagram.extend_from_slice(hello);
-                outbox.take(&mut self.frames);
-                datagram.extend_from_slice(&self.frames);
+                for _ in 0..TAKES_PER_TICK_MAX {
+                    outbox.take_at(now_ms, &mut self.frames);
+                    if !peer.way.swallows {
+                        datagram.extend_from_slice(&self.frames);
+                    }
+                    if !outbox.is_due() {
+                        break;
+                    }
+                }
             }
             peer.sent_ms = Some(now_ms);
             send(to, peer.host, datagram.into());
@@ -448,14 +486,20 @@ impl Links {
     }
 }
 
-/// Writes the beginning of a datagram: the process that it is for, and its address.
-fn put_header(start: u64, address: &str, datagram: &mut Vec<u8>) {
+/// Writes the beginning of a datagram: the process that it is for, its address, and the acknowledgements for it.
+fn put_header(start: u64, address: &str, acks: &[Ack], datagram: &mut Vec<u8>) {
     datagram.extend_from_slice(&start.to_le_bytes());
     datagram.push(address.len() as u8);
     datagram.extend_from_slice(address.as_bytes());
+    datagram.put_u16_le(acks.len() as u16);
+    for ack in acks {
+        datagram.put_u32_le(ack.shard);
+        datagram.put_u64_le(ack.link);
+        datagram.put_u64_le(ack.sequence);
+    }
 }
 
-fn take_header(datagram: &mut Bytes) -> Result<(u64, Bytes), &'static str> {
+fn take_header(datagram: &mut Bytes) -> Result<(u64, Bytes, Vec<Ack>), &'static str> {
     let cut_short = "a datagram is cut short";
     let start = u64::from_le_bytes(*datagram.first_chunk().ok_or(cut_short)?);
     datagram.advance(size_of_val(&start));
@@ -464,13 +508,25 @@ fn take_header(datagram: &mut Bytes) -> Result<(u64, Bytes), &'static str> {
     if length > datagram.len() {
         return Err(cut_short);
     }
-    Ok((start, datagram.split_to(length)))
+    let address = datagram.split_to(length);
+    let count = datagram.try_get_u16_le().map_err(|_| cut_short)?;
+    let mut take_ack = || {
+        let shard = datagram.try_get_u32_le().ok()?;
+        Some(Ack { shard, link: datagram.try_get_u64_le().ok()?, sequence: datagram.try_get_u64_le().ok()? })
+    };
+    Ok((start, address, (0..count).map(|_| take_ack().ok_or(cut_short)).collect::<Result<_, _>>()?))
 }
 
 fn encoded<'a>(envelope: &Envelope, out: &'a mut Vec<u8>) -> &'a [u8] {
     out.clear();
     frame::encode_envelope(envelope, out);
     out
+}
+
+/// Returns the id of a message that has waited for its frame. Its sender could name it only by its content.
+pub(crate) fn id_by_content(path: (usize, usize), envelope: &Envelope) -> MessageId {
+    let sequence = xxhash_rust::xxh3::xxh3_64(encoded(envelope, &mut Vec::new()));
+    MessageId::Envelope { path, link: 0, shard: 0, sequence, place: 0 }
 }
 
 impl ReceivedFrame {

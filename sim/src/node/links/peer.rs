@@ -9,7 +9,8 @@ use drey_core::wire::outbox::Outbox;
 use drey_core::wire::redial::Redial;
 use drey_core::wire::{Notice, frame};
 
-use super::{LINKS_PER_START, Received, ReceivedFrame};
+use super::ways::Way;
+use super::{Ack, LINKS_PER_START, Received, ReceivedFrame};
 
 /// The link to a peer.
 pub(super) struct Peer {
@@ -43,6 +44,10 @@ pub(super) struct Peer {
     /// For each shard of this node: the frame that contains its last message, and the position
     /// there. `None`: it was dropped.
     pub(super) last: Vec<Option<(u64, usize)>>,
+    pub(super) has_last_waited: bool,
+    /// The acknowledgements to send: the peer's shard, its link, and the last frame.
+    pub(super) acks: Vec<Ack>,
+    pub(super) way: Way,
 }
 
 impl Peer {
@@ -60,6 +65,7 @@ impl Peer {
             return Ok(());
         }
         if start > self.start {
+            self.acks.clear();
             if self.up {
                 self.disconnect(now_ms);
                 received.down = true;
@@ -72,9 +78,9 @@ impl Peer {
         if self.dialed != hello.address {
             (self.dialed, self.named) = (hello.address.clone(), Some(hello.address.clone()));
         }
-        if !self.up {
+        if !self.up && self.way.connects() {
             (self.up, self.up_ms) = (true, now_ms);
-            self.out.iter_mut().for_each(|outbox| outbox.up(self.link, format));
+            self.out.iter_mut().for_each(|outbox| outbox.up_with_flow_control(self.link, format));
             received.up = true;
             (received.format, received.is_of_older) = (format, format != FORMAT);
         }
@@ -85,10 +91,14 @@ impl Peer {
                 None => received.late += 1,
             }
         }
+        if let Some((link, sequence)) = reader.take_acknowledgement(now_ms) {
+            self.acks.push(Ack { shard: hello.shard, link, sequence });
+        }
         Ok(())
     }
 
     pub(super) fn disconnect(&mut self, now_ms: u64) {
+        self.way.link_broke(now_ms - self.up_ms);
         self.up = false;
         self.dial_ms = now_ms + self.redial.broke(now_ms - self.up_ms);
         self.link += 1;

@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::checkers::Violation;
 use crate::faults::Fault;
 use crate::node::disk::Disk;
-use crate::node::links::Links;
+use crate::node::links::{Links, id_by_content};
 use crate::node::process::{Completion, PREPARE_RETRY_MS, Pending};
 use crate::node::{CrashKind, CrashPoint, PlannedCrash};
 use crate::plan::StoragePlan;
@@ -162,9 +162,12 @@ impl EffectRunner<'_> {
                 let bytes = self.links.send(to, self.number, &envelope);
                 self.shared.trace.hash_only(&bytes);
                 let (links, number) = (&*self.links, self.number);
+                let waiting = links.host_of_waiting(to).filter(|_| self.shared.trace.has_timeline());
+                let waiting = waiting.map(|peer| (peer, id_by_content((host, peer), &envelope)));
+                self.shared.trace.waited.extend(waiting.map(|(_, message_id)| message_id));
                 self.shared.trace.timeline_event(|| {
                     let (topic, text) = describe::envelope(&envelope);
-                    let event = match links.last_message_id(host, to, number) {
+                    let event = match waiting.or_else(|| links.last_message_id(host, to, number)) {
                         Some((peer, message_id)) => {
                             TimelineEvent::new(host, topic, text).with_kind(EventKind::Sent(peer, message_id))
                         }

@@ -13,6 +13,7 @@ use crate::clients::request_ids;
 use crate::driver::{Datagram, Net};
 use crate::faults::Fault;
 use crate::faults::network::CLIENTS;
+use crate::node::links::id_by_content;
 use crate::timeline::{Event, EventKind, MessageId, Topic, describe};
 use crate::trace::fingerprint::InputFingerprint;
 use crate::world::shared::Shared;
@@ -146,9 +147,11 @@ impl Process {
             shared.trace.event_hashed_as(&(self.node, peer, header), text);
             for (place, envelope) in frame.envelopes.iter().enumerate() {
                 let (own, from) = (self.host, datagram.from);
+                let by_content = (!shared.trace.waited.is_empty()).then(|| id_by_content((from, own), envelope));
+                let waited = by_content.filter(|message_id| shared.trace.waited.contains(message_id));
                 shared.trace.timeline_event(|| {
                     let (topic, text) = describe::envelope(envelope);
-                    let got = EventKind::Received(from, frame.message_id((from, own), place)?);
+                    let got = EventKind::Received(from, waited.or_else(|| frame.message_id((from, own), place))?);
                     Some(Event::new(own, topic, text).in_group(envelope.group).with_kind(got))
                 });
             }

@@ -20,6 +20,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use drey_core::config::{Config, LiveSettings};
+use drey_core::internal::route::check_every_ms;
 use drey_core::internal::sorted::SortedMap;
 use drey_core::internal::{self, Output, StorageDone, turn};
 use drey_core::log::SegmentId;
@@ -274,13 +275,17 @@ impl Process {
             self.died = Some(death);
             return;
         }
+        for peer in self.links.follow_network(self.host, shared) {
+            self.send_to_all_shards(&Input::PeerDown(peer), shared);
+        }
         for datagram in shared.receive(net, self.host) {
             match datagram.from {
                 CLIENTS => self.receive_requests(&datagram, shared),
                 _ => self.receive_from_peer(&datagram, known, shared),
             }
         }
-        for peer in self.links.close_silent(shared.now_ms) {
+        let dead = self.links.close_dead(shared.now_ms, check_every_ms(&self.config.timing));
+        for peer in dead.into_iter().chain(self.links.close_silent(shared.now_ms)) {
             self.send_to_all_shards(&Input::PeerDown(peer), shared);
         }
         self.dial(shared);

@@ -1,6 +1,7 @@
 //! Requests that concern the whole node. Each shard answers for its groups, as in the real server.
 
 use drey_core::internal::sorted::IndirectSort;
+use drey_core::internal::{NodeReadiness, ReplicaReadiness};
 use drey_core::operation::{Operation, Reply, Request, ShardStatus};
 use drey_core::{Error, RequestId};
 
@@ -24,8 +25,21 @@ impl Process {
             return;
         }
         self.joining_shared_ms = now_ms;
-        let is_joining = self.shards.iter().flat_map(|running| running.shard.reports()).any(|it| it.awaits_vote);
+        let is_joining = self.judge_replicas(now_ms).iter().any(|replica| replica.report.awaits_vote);
         self.shards.iter_mut().for_each(|running| running.shard.set_joining(is_joining));
+    }
+
+    fn judge_replicas(&mut self, now_ms: u64) -> Vec<ReplicaReadiness> {
+        let mono_ms = self.clock.read(now_ms).mono_ms;
+        self.shards.iter_mut().flat_map(|running| running.shard.judge_replicas(mono_ms)).collect()
+    }
+
+    /// Returns why the node would fail `/readyz`, if it would.
+    pub(crate) fn why_not_ready(&mut self, now_ms: u64) -> Option<String> {
+        let replicas = self.judge_replicas(now_ms);
+        let node = NodeReadiness::of(&replicas, self.config.groups);
+        let hindered = replicas.iter().find(|replica| !replica.is_served || replica.obstacle.is_some());
+        (!node.is_ready()).then(|| format!("{node:?}, with {hindered:?}"))
     }
 
     /// Sets the priority of the node as a leader, and whether its disk is slow.

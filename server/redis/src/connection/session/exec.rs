@@ -38,19 +38,29 @@ impl Session {
     pub(super) async fn execute(
         &mut self,
         call: &Call,
-        mut transaction: Transaction,
+        transaction: Transaction,
         watched: Watched,
     ) -> Result<Value, Refusal> {
         if transaction.is_broken {
             return Err(Refusal::new("EXECABORT Transaction discarded because of previous errors."));
         }
         let watched = watched.for_exec(&self.bucket)?;
+        // The rights may have changed since the commands were queued.
+        transaction.invocations().into_iter().try_for_each(|invocation| self.check_rights(call, invocation))?;
+        Ok(self.commit(call, transaction, watched).await?.map_or(Value::NullArray, Value::Array))
+    }
+
+    /// Runs the commands of a transaction. Returns their replies, or `None` if a watched key has another version.
+    pub(super) async fn commit(
+        &mut self,
+        call: &Call,
+        mut transaction: Transaction,
+        watched: &[(Key, Version)],
+    ) -> Result<Option<Vec<Value>>, Error> {
         let mut memory = std::mem::take(&mut transaction.memory);
         memory.complete();
         let is_on_keys = |invocation: &Invocation<'_>| !matches!(invocation.command.action, Action::Session);
         let (on_keys, others): (Vec<_>, Vec<_>) = transaction.invocations().into_iter().partition(is_on_keys);
-        // The rights may have changed since the commands were queued.
-        on_keys.iter().chain(&others).try_for_each(|invocation| self.check_rights(call, *invocation))?;
         // The reads precede the new options.
         let tracks = |one: &Invocation| one.command.name == "CLIENT" && is(&one.arguments[0], "TRACKING");
         let tracks_late = !on_keys.is_empty() && others.iter().any(tracks);
@@ -78,7 +88,7 @@ impl Session {
             }
             done
         };
-        let Some(mut done) = done.map(Vec::into_iter) else { return Ok(Value::NullArray) };
+        let Some(mut done) = done.map(Vec::into_iter) else { return Ok(None) };
         let invocations = transaction.invocations();
         let mut replies = Vec::with_capacity(invocations.len());
         let mut slice = TimeSlice::begin();
@@ -95,7 +105,7 @@ impl Session {
         if let Some(tracking) = self.tracking.as_mut().filter(|_| tracks_late) {
             tracking.lose_all();
         }
-        Ok(Value::Array(replies))
+        Ok(Some(replies))
     }
 
     /// Runs those commands of a transaction that concern no keys and have no effects, and checks the

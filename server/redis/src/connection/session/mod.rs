@@ -2,8 +2,9 @@
 //! state.
 //!
 //! - [`login`] decides what the client may send, and [`idle`] what it gets between its requests;
-//! - [`exec`] has `WATCH` and `EXEC`, and [`client`] has `CLIENT`.
+//! - [`exec`] has `WATCH` and `EXEC`, [`blocks`] the transactions of a pipeline, and [`client`] has `CLIENT`.
 
+mod blocks;
 mod client;
 mod exec;
 mod idle;
@@ -84,6 +85,8 @@ pub(crate) struct Session {
     is_replica: bool,
     /// Whether it has sent a pop since its last transaction.
     has_popped: bool,
+    /// How many further `MULTI` blocks run one by one, because they were refused together.
+    separate_blocks: usize,
 }
 
 impl Session {
@@ -111,6 +114,7 @@ impl Session {
             replies: Replies::All,
             is_replica: false,
             has_popped: false,
+            separate_blocks: 0,
             shared,
         };
         (session, aborted)
@@ -186,6 +190,12 @@ impl Session {
         {
             self.has_ended = true;
             return requests.len();
+        }
+        if blocks::begins_block(requests[0])
+            && (!is_guest && self.transaction.is_none() && self.subscriptions.is_none() && self.mode != Mode::Sentinel)
+            && let Some(count) = Box::pin(self.run_blocks(call, requests, connection)).await
+        {
+            return count;
         }
         let requests = match self.permitted(call, requests) {
             Ok(requests) => requests,

@@ -17,7 +17,7 @@ const LED_MS_MIN: u64 = 10_000;
 /// The same for a member of higher rank.
 const OUTRANKED_LED_MS_MIN: u64 = 2_000;
 /// The time between two transfers of a shard.
-pub(super) const BALANCE_EVERY_MS: u64 = 1_000;
+pub(crate) const BALANCE_EVERY_MS: u64 = 1_000;
 /// How long to skip a member that declined a group. Its disk may be stalled.
 const DECLINED_MS: u64 = 30_000;
 
@@ -32,7 +32,7 @@ const PROBATION_MS_MAX: u64 = 3_600_000;
 /// A disk may look fast only because its node has lost its load. So the node stays demoted for a
 /// probation period, which doubles with each relapse.
 #[derive(Debug, Default)]
-pub(super) struct SlowDisk {
+pub(crate) struct SlowDisk {
     slow_since_ms: Option<u64>,
     demoted_until_ms: u64,
     probation_ms: u64,
@@ -40,7 +40,7 @@ pub(super) struct SlowDisk {
 
 impl SlowDisk {
     /// Takes the current state of the disk, and returns whether the node is demoted.
-    pub(super) fn is_demoted(&mut self, is_slow: bool, now_ms: u64) -> bool {
+    pub(crate) fn is_demoted(&mut self, is_slow: bool, now_ms: u64) -> bool {
         let was_demoted = now_ms < self.demoted_until_ms;
         if !is_slow {
             self.slow_since_ms = None;
@@ -61,7 +61,7 @@ impl SlowDisk {
 
 /// A group that this node leads.
 #[derive(Clone, Debug)]
-pub(super) struct LedGroup {
+pub(crate) struct LedGroup {
     pub group: GroupId,
     /// The rank of this node's replica.
     pub rank: LeaderRank,
@@ -76,7 +76,7 @@ pub(super) struct LedGroup {
 
 /// The offer of a group's leadership to a member.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LeadershipOffer {
+pub(crate) struct LeadershipOffer {
     pub group: GroupId,
     pub to: NodeId,
     pub at_ms: u64,
@@ -84,14 +84,14 @@ pub(super) struct LeadershipOffer {
 
 impl LeadershipOffer {
     /// Returns whether this member recently got the offer and did not accept it.
-    pub(super) fn was_declined_by(&self, id: NodeId, groups: &[GroupStatus], own: NodeId, now_ms: u64) -> bool {
+    pub(crate) fn was_declined_by(&self, id: NodeId, groups: &[GroupStatus], own: NodeId, now_ms: u64) -> bool {
         let still_led = groups.iter().any(|group| group.group == self.group && group.leader == Some(own));
         self.to == id && still_led && now_ms < self.at_ms + DECLINED_MS
     }
 }
 
 /// Returns one of the groups in `led` that `own` should transfer, and the member that should lead it.
-pub(super) fn next(groups: &[GroupStatus], own: NodeId, led: &[LedGroup]) -> Option<(GroupId, NodeId)> {
+pub(crate) fn next(groups: &[GroupStatus], own: NodeId, led: &[LedGroup]) -> Option<(GroupId, NodeId)> {
     let mut leads: SortedMap<Option<NodeId>, usize> = SortedMap::new();
     for group in groups {
         *leads.entry(group.leader).or_default() += 1;

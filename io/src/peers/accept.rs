@@ -1,0 +1,104 @@
+//! Judges the handshake of a link that a peer has opened, and serves that link.
+
+use std::rc::Rc;
+
+use drey_core::NodeId;
+use drey_core::wire::handshake::{HandshakeError, PeerStatus, Refusal, RefusalDuration};
+use drey_core::wire::known_peers::Origin;
+use futures_lite::AsyncWriteExt;
+
+use super::frames::read_frames;
+use super::handshake::{HANDSHAKE_TIMEOUT, ReadHello, read_hello, with_time_limit};
+use super::relay;
+use crate::net::admission::{Admission, ConnectionClass};
+use crate::net::stream::Stream;
+use crate::node::program::VERSION;
+use crate::node::shared::Shared;
+use crate::runtime;
+use crate::shard::handle::ShardHandle;
+use crate::threads::notify::Notify;
+
+/// Serves a link that a peer opened, until it breaks.
+pub(crate) async fn receive(handle: Rc<ShardHandle>, stream: Stream, admission: Admission) {
+    let from = stream.peer();
+    if let Err(error) = serve(&handle, stream, &admission).await {
+        tracing::info!(%from, error, "a peer disconnected");
+    }
+}
+
+async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) -> Result<(), String> {
+    let shared = &handle.node.shared;
+    let ReadHello { hello, id, relay_target, .. } = with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
+    let own = shared.hello(hello.from, handle.shard);
+    let origin = Origin { dialed: false, authenticated: stream.is_authenticated() };
+    let judged = check_admission(shared, hello.from, &stream)
+        .and_then(|()| shared.check_handshake(&own, &hello, origin))
+        .and_then(|()| shared.refuse_copy(&hello))
+        .and_then(|()| {
+            admission.admit(ConnectionClass::Peer).map_err(|error| HandshakeError::Mismatch(error.to_string()))
+        });
+    let answer = match &judged {
+        Ok(()) => own.clone(),
+        Err(error) => own.refuse(&hello, refusal(error)),
+    };
+    stream
+        .write_all(&answer.encode_announcing(VERSION, shared.cluster_id.announced()))
+        .await
+        .map_err(|error| error.to_string())?;
+    stream.flush().await.map_err(|error| error.to_string())?;
+    match judged {
+        // This is a usual step of a join. The peer connects again once this node has dialed it.
+        Err(HandshakeError::Unverified(_)) => return Ok(()),
+        judged => judged.map_err(|error| error.to_string())?,
+    }
+    if !shared.awaited_founders.have_all_accepted() {
+        // The peer may wait for the founders as well, so it has got its answer.
+        return Ok(());
+    }
+    shared.cluster_id.record_announced(hello.from, id, shared.roster.members().iter().count());
+    shared.peer_addresses.report(hello.from, &hello.address);
+    runtime::make_urgent();
+    let stop = Notify::new();
+    if shared.roster.peer_status(hello.from) == PeerStatus::Removed {
+        // The peer was removed while the reply was on its way.
+        stop.notify();
+    }
+    handle.incoming_links.borrow_mut().push((hello.from, stop.clone()));
+    let stopped = async {
+        stop.notified().await;
+        Err("the peer is no longer a member".to_owned())
+    };
+    let format = own.common_format(&hello);
+    let served = async {
+        match relay_target {
+            Some(target) => relay::serve(shared, stream, target).await,
+            None => read_frames(handle, hello.from, format, stream).await,
+        }
+    };
+    let outcome = futures_lite::future::or(served, stopped).await;
+    handle.incoming_links.borrow_mut().retain(|(_, other)| !other.is(&stop));
+    outcome
+}
+
+/// Returns the refusal that a peer gets for an error.
+fn refusal(error: &HandshakeError) -> Refusal {
+    let duration = match error {
+        HandshakeError::Removed(_) => RefusalDuration::Permanent,
+        HandshakeError::Unverified(_) => RefusalDuration::UntilDialed,
+        _ => RefusalDuration::Temporary,
+    };
+    Refusal { reason: error.to_string(), duration }
+}
+
+/// Refuses a peer whose certificate needs an admission. A member passes once this node has dialed it.
+fn check_admission(shared: &Shared, peer: NodeId, stream: &Stream) -> Result<(), HandshakeError> {
+    let Some(known) = &shared.trust.known_certificates else { return Ok(()) };
+    let members = shared.roster.members();
+    match stream.admission_name() {
+        Some(name) if !known.admits(&members, &name) => Err(match members.get(peer) {
+            Some(_) => HandshakeError::Unverified(peer),
+            None => HandshakeError::Mismatch(format!("the certificate {name:?} is not admitted: see `drey admit`")),
+        }),
+        _ => Ok(()),
+    }
+}
