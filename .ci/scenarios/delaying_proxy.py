@@ -10,10 +10,11 @@ READ_BYTES = 1 << 20
 
 
 class DelayingProxy:
-    """Passes connections on, and delays what is sent to the target."""
+    """Passes connections on, and delays what is sent to the target, and what it sends back."""
 
     def __init__(self, target: str) -> None:
         self.delay_s = 0.0
+        self.return_delay_s = 0.0
         self.target = ("127.0.0.1", int(target.rpartition(":")[2]))
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.address = f"127.0.0.1:{self.listener.getsockname()[1]}"
@@ -27,16 +28,16 @@ class DelayingProxy:
             except OSError:
                 client.close()
                 continue
-            self.pump(client, server, is_delayed=True)
-            self.pump(server, client, is_delayed=False)
+            self.pump(client, server, is_return=False)
+            self.pump(server, client, is_return=True)
 
-    def pump(self, source: socket.socket, sink: socket.socket, is_delayed: bool) -> None:
+    def pump(self, source: socket.socket, sink: socket.socket, is_return: bool) -> None:
         waiting: queue.SimpleQueue[tuple[float, bytes]] = queue.SimpleQueue()
 
         def receive() -> None:
             with contextlib.suppress(OSError):
                 while data := source.recv(READ_BYTES):
-                    waiting.put((time.monotonic() + (self.delay_s if is_delayed else 0), data))
+                    waiting.put((time.monotonic() + (self.return_delay_s if is_return else self.delay_s), data))
             waiting.put((0, b""))
 
         def send() -> None:

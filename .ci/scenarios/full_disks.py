@@ -7,6 +7,7 @@ completely.
 
 import sys
 import time
+import urllib.request
 
 from cluster import Cluster
 from counters import Counters
@@ -175,6 +176,8 @@ def start_on_a_full_disk(cluster):
     node.start(cluster.members)
     time.sleep(LOAD_S)
     check(node.process.poll() is None, f"{node.name} was killed and restarted on a full disk, and continues or waits")
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(f"http://{node.address}/livez", timeout=5) as live:
+        check(live.status == 200, "it answers /livez")
 
 
 def behind(services, name):

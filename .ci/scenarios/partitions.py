@@ -227,19 +227,19 @@ TESTS = {
 }
 
 
-def start_in_network(cleanup, directory, nodes):
+def start_in_network(cleanup, directory, nodes, network=None):
     """Starts a cluster, and returns its network, itself and its services when it is ready."""
     stubs = directory / "stubs"
     stubs.mkdir()
     generate_stubs(stubs)
-    network = Network([f"n{number}" for number in range(1, nodes + 1)])
+    network = network or Network([f"n{number}" for number in range(1, nodes + 1)])
     cleanup.callback(network.remove)
     network.make()
     secret = directory / "secret"
     secret.touch(mode=0o600)
     secret.write_bytes(subprocess.run([PROGRAM, "secret"], capture_output=True, check=True).stdout)
     options = ["--min-free-disk", "0", "--cluster-secret-file", str(secret), "--allow-anonymous"]
-    cluster = Cluster(directory, [directory / name for name in network.names], options, network)
+    cluster = Cluster(directory, [directory / name for name in network.names[:nodes]], options, network)
     cleanup.callback(cluster.kill)
     cluster.start()
     services = {node.name: Service(node.address) for node in cluster.nodes}

@@ -25,6 +25,7 @@ from soak_cluster import SoakCluster
 from soak_data import Data
 from soak_faults import Faults
 from soak_hostile import HostileTenant
+from soak_network import NetworkFaults
 from soak_procedures import Procedures
 from soak_quorum import Quorums
 from soak_rotation import Rotations
@@ -84,9 +85,11 @@ def soak(options, cleanup, directory, timeline):
     hostile = HostileTenant(cluster, options.seed)
     procedures = Procedures(quorums)
     faults = Faults(cluster)
+    network = NetworkFaults(faults)
     kinds = [procedures.restart, procedures.replace, procedures.replace_disk, procedures.add, procedures.remove,
              procedures.upgrade, procedures.revoke, procedures.crash, Rotations(cluster).rotate,
-             faults.fill_disk, faults.hang_disk, faults.freeze, faults.skew_clock]
+             faults.fill_disk, faults.hang_disk, faults.freeze, faults.skew_clock,
+             network.block_links, network.slow_links, network.reconnect_clients]
     schedule = Schedule(timeline, kinds, options.seed)
     cleanup.callback(schedule.cancel)
     schedule.run(60 * options.minutes)
@@ -115,7 +118,7 @@ def wait_until_settled(cluster):
 
 
 def script(options, cleanup, directory):
-    require_programs("fsfreeze", "fstrim", "unshare", "nsenter", "ip", "prlimit")
+    require_programs("fsfreeze", "fstrim", "unshare", "nsenter", "ip", "nft", "prlimit", "setpriv")
     stubs = directory / "stubs"
     stubs.mkdir()
     generate_stubs(stubs)

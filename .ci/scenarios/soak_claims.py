@@ -71,7 +71,8 @@ class Start:
 
 def is_known_to_be_down(machine, moment):
     """Returns whether a machine has been out of service since drey had to notice it before a moment."""
-    return any(absence.begun < moment - NOTICE_S and absence.healed == math.inf for absence in machine.absences)
+    return any(absence.begun < moment - NOTICE_S and absence.healed == math.inf and not absence.may_serve
+               for absence in machine.absences)
 
 
 def lacking_majorities(quorums, without):

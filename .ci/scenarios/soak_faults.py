@@ -97,7 +97,7 @@ class Faults:
             return kind == "*" and abs(int(parts[0][1]) - time.time() - offset_s) < 3
         return False
 
-    def inject(self, chance, cause, hold):
+    def inject(self, chance, cause, hold, may_serve=False):
         """Lets `hold` disturb a running member. The member is absent until it has caught up afterwards."""
         machines = [machine for machine in self.cluster.machines if machine.id and machine.runs()
                     and (machine.must_run or machine.is_leaving) and not machine.fault.locked()]
@@ -108,6 +108,7 @@ class Faults:
         with machine.fault:
             yield
             absence = machine.begin_absence(cause)
+            absence.may_serve = may_serve
             self.timeline.record(f"{machine.name} is {cause}")
             hold(machine)
             absence.healed = time.monotonic()

@@ -3,6 +3,7 @@
 import contextlib
 import dataclasses
 import http.client
+import itertools
 import json
 import math
 import pathlib
@@ -18,6 +19,8 @@ from harness import skip
 from service import grpc
 
 MEMORY_BYTES = 768 << 20
+# Packet filters know a node's sockets by its group.
+GROUP_IDS = itertools.count(60_001)
 CHANGE = re.compile(rb'^\{.*"(?:membership changed|installed snapshot)".*\}$', re.MULTILINE)
 NETWORK_ERRORS = (OSError, http.client.HTTPException)
 
@@ -31,6 +34,7 @@ class Absence:
     begun: float
     healed: float = math.inf  # when the cause ended
     ended: float = math.inf  # when the member had caught up
+    may_serve: bool = False  # whether the member can work in spite of the cause
 
 
 @dataclasses.dataclass(frozen=True)
@@ -56,8 +60,10 @@ class Machine(Node):
     def __init__(self, name, address, directory, disk_bytes, options, admin):
         self.disk = Disk(directory / f"{name}.img", directory / name, disk_bytes)
         self.clock_file = directory / f"{name}.clock"
+        self.group_id = next(GROUP_IDS)
         super().__init__(name, address, directory / name / "data", directory / f"{name}.log", options,
-                         ["prlimit", f"--data={MEMORY_BYTES}", "--core=0", *with_own_clock(self.clock_file)])
+                         ["setpriv", f"--regid={self.group_id}", "--clear-groups",
+                          "prlimit", f"--data={MEMORY_BYTES}", "--core=0", *with_own_clock(self.clock_file)])
         self.set_clock(0)
         self.log.touch()
         self.admin = admin
