@@ -166,7 +166,7 @@ def combinations():
 def try_diagnosis(network, cluster, clients):
     """With one blocked link, all nodes serve. Operators must still learn of it."""
     def drey(*words):
-        command = [PROGRAM, "--server", cluster.nodes[2].address, *words]
+        command = [PROGRAM, "--server", cluster.nodes[0].address, *words]
         return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
 
     try_links(network, clients, [("n1", "n2")])
@@ -175,6 +175,7 @@ def try_diagnosis(network, cluster, clients):
     check("n1 cannot connect to n2" in drey("cluster").stdout, "a finding names the link")
     verdicts = {name: drey("cluster", "--can-stop", name).returncode == 0 for name in VOTERS}
     check(verdicts == {"n1": True, "n2": True, "n3": False}, f"only the relay cannot stop: {verdicts}")
+    check("n1 reaches n2 only through n3" in drey("remove", "n3").stderr, "the relay cannot be removed")
 
 
 def try_flapping_leader(network, clients):

@@ -4,7 +4,8 @@
 //! next one begins. They need no message from the leader for that, and the pre-vote ensures that a quorum agrees.
 //!
 //! A gap counts only if the leader has noticed it too, which its heartbeats say. Time is counted in ticks, so a process
-//! that was kept from running notices none. A busy machine therefore costs no leader.
+//! that was kept from running notices none. A busy machine therefore costs no leader. Neither does a full network: a
+//! node whose links carry a heavy load reports no gap, and believes no such report.
 
 use crate::config::Timing;
 use crate::mutation::ExtraMutation;

@@ -17,7 +17,7 @@ impl Replica {
             if let Some(commit) = message.leader_commit() {
                 self.lag.hear(commit, &turn.config.timing);
             }
-            if message.reports_gap() {
+            if message.reports_gap() && !turn.are_links_loaded {
                 self.reachability.gaps.leader_had_gap(&turn.config.timing);
             }
             if let Some(rank) = message.sender_rank() {
@@ -90,7 +90,7 @@ impl Replica {
     /// Sends a message of this replica's Raft node. The announcement of a snapshot waits until the
     /// peer has received the snapshot.
     pub(super) fn send_raft_message(&mut self, mut message: Message, turn: &mut Turn) {
-        let had_gap = self.reachability.gaps.has_recent_gap(&turn.config.timing);
+        let had_gap = !turn.are_links_loaded && self.reachability.gaps.has_recent_gap(&turn.config.timing);
         message.annotate(self.raft.committed(), had_gap, self.own_rank(turn.leader_rank));
         let peer = message.to();
         if message.is_timeout_now() {

@@ -174,7 +174,7 @@ impl Replica {
             applied: self.applied_index(),
             is_outdated,
             has_leader: self.raft.leader().is_some_and(answers),
-            led_until: self.raft.is_leader().then(|| self.raft.last_index()),
+            led_until: self.leads_durably().then(|| self.raft.last_index()),
         };
         self.readiness.advance(position, turn.now.mono_ms, || {
             let context = self.reads.take_context();

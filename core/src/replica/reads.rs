@@ -84,10 +84,7 @@ impl Replica {
 
     /// Returns whether this replica has elected itself, and its log has no room for its vote.
     fn waits_for_space(&self, turn: &Turn) -> bool {
-        turn.disk_spaces.is_exhausted()
-            && turn.is_log_stalled()
-            && self.raft.is_leader()
-            && self.log.durable_term() < self.raft.term()
+        turn.disk_spaces.is_exhausted() && turn.is_log_stalled() && self.raft.is_leader() && !self.leads_durably()
     }
 
     /// Leaves reads to the leader that would wait for long here, or that this replica must not

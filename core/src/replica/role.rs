@@ -47,11 +47,14 @@ impl Replica {
         self.notice_followed_leader(turn);
     }
 
+    /// Returns whether this replica leads, and has its vote on disk. A voter that needs no other vote wins before that.
+    /// After a crash, it could win the same term again.
+    pub(super) fn leads_durably(&self) -> bool {
+        self.raft.is_leader() && self.log.durable_term() == self.raft.term()
+    }
+
     fn notice_leadership(&mut self, turn: &mut Turn) {
-        // A voter that needs no other vote wins before its own vote is on disk. After a crash, it
-        // could win the same term again.
-        let leads = self.raft.is_leader() && self.log.durable_term() == self.raft.term();
-        let led_term = leads.then(|| self.raft.term());
+        let led_term = self.leads_durably().then(|| self.raft.term());
         let last_led_term = self.role.leadership.map(|leadership| leadership.term);
         // A leader's new entries can take the places of those that wait.
         self.proposals.end_hand_over(if self.raft.is_leader() { u64::MAX } else { turn.now.mono_ms }, turn.answers);

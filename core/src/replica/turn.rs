@@ -26,7 +26,9 @@ pub(crate) struct Turn<'a> {
     pub leader_rank: LeaderRank,
     /// The peers that this node has a link to.
     pub peers_up: &'a BTreeSet<NodeId>,
-    /// The format of the link to each of them.
+    /// Whether any link of this node has lately been under heavy load.
+    pub are_links_loaded: bool,
+    /// The format of the link to each peer.
     pub formats: &'a SortedMap<NodeId, u16>,
     pub log: &'a mut LogWriter,
     pub out: &'a mut Vec<Output>,

@@ -23,6 +23,9 @@ pub(super) struct LeaderBalance {
     slow_disk: SlowDisk,
     /// How suitable this node is as a leader.
     pub(super) rank: LeaderRank,
+    /// The count of the signs of load on this node's links, and until when the last one holds.
+    signs_of_load: u64,
+    pub(super) links_loaded_until_ms: u64,
 }
 
 impl LeaderBalance {
@@ -32,6 +35,8 @@ impl LeaderBalance {
             last_offer: None,
             slow_disk: SlowDisk::default(),
             rank: LeaderRank::default(),
+            signs_of_load: 0,
+            links_loaded_until_ms: 0,
         }
     }
 }
@@ -43,6 +48,16 @@ impl Shard {
     pub fn set_leader_preference(&mut self, priority: u8, is_disk_slow: bool) {
         let is_demoted = self.balance.slow_disk.is_demoted(is_disk_slow, self.last_tick_ms);
         self.balance.rank = LeaderRank { is_healthy: !is_demoted, priority, ..self.balance.rank };
+    }
+
+    /// Takes the number of times that any link of this node, in either direction, has shown a sign of heavy load.
+    #[doc(hidden)]
+    pub fn set_signs_of_load(&mut self, count: u64) {
+        /// Such a sign excuses late heartbeats for this time.
+        const HOLDS_MS: u64 = 5_000;
+        if std::mem::replace(&mut self.balance.signs_of_load, count) != count {
+            self.balance.links_loaded_until_ms = self.last_tick_ms + HOLDS_MS;
+        }
     }
 
     /// Sets whether this node still waits for its vote in a group of any shard.

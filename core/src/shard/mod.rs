@@ -249,6 +249,7 @@ impl Shard {
             config: &self.config,
             cluster_format: self.cluster_format(),
             leader_rank: self.balance.rank,
+            are_links_loaded: now.mono_ms < self.balance.links_loaded_until_ms,
             peers_up: &self.peers_up,
             formats: &self.formats,
             log: &mut self.log,

@@ -73,6 +73,11 @@ pub(super) struct Assembly {
 }
 
 impl Assembly {
+    /// Returns whether it waits for further fragments.
+    pub(super) fn is_open(&self) -> bool {
+        self.size > 0
+    }
+
     /// Takes a fragment. The last one returns the message.
     pub(super) fn add(&mut self, mut fragment: Bytes) -> Result<Option<Bytes>, FrameError> {
         let mut number = || fragment.try_get_u32_le().map_err(|_| FrameError("a fragment is cut short"));

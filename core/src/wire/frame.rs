@@ -182,6 +182,12 @@ impl FrameReader {
         self.bulky.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
+    /// Returns whether a message is arriving in fragments, which shows a link under heavy load.
+    #[doc(hidden)]
+    pub fn has_sign_of_load(&self) -> bool {
+        self.assemblies.iter().any(Assembly::is_open)
+    }
+
     /// Returns the link and the sequence number of the last frame, if the sender must be told of it now.
     #[doc(hidden)]
     pub fn take_acknowledgement(&mut self, now_ms: u64) -> Option<(u64, u64)> {

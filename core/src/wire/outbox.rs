@@ -59,6 +59,7 @@ pub struct Outbox {
     flows: Flows,
     /// `None` on a link without flow control. There, only large messages wait in flows.
     window: Option<SendWindow>,
+    has_sent_fragment: bool,
 }
 
 impl Default for Outbox {
@@ -79,6 +80,7 @@ impl Outbox {
             packing: Packing::WithEnvelopes,
             flows: Flows::default(),
             window: None,
+            has_sent_fragment: false,
         }
     }
 
@@ -116,6 +118,12 @@ impl Outbox {
     #[doc(hidden)]
     pub fn has_fragments(&self) -> bool {
         !self.flows.is_empty()
+    }
+
+    /// Returns whether a message has left in fragments since the last call, which shows a link under heavy load.
+    #[doc(hidden)]
+    pub fn take_sign_of_load(&mut self) -> bool {
+        std::mem::take(&mut self.has_sent_fragment)
     }
 
     /// Returns whether [`Outbox::take_at`] has anything to take.
@@ -286,15 +294,17 @@ impl Outbox {
     /// Adds what waits to the frames: as much as the window allows, but only about a fragment, so that the caller can
     /// do other work before the next one.
     fn take_from_flows(&mut self) {
-        let until = self.bytes.len() + fragments::bytes_max();
+        let burst_bytes = self.window.as_ref().map_or(usize::MAX, SendWindow::burst_bytes);
+        let until = self.bytes.len() + fragments::bytes_max().min(burst_bytes);
         let quantum = self.window.is_some().then(quantum_bytes);
         while self.bytes.len() < until && self.room() > 0 {
-            match self.flows.next(self.room(), quantum) {
+            match self.flows.next(self.room().min(burst_bytes), quantum) {
                 Some(Slice::Whole(bytes, packing)) => {
                     self.begin_message(packing);
                     self.bytes.extend_from_slice(&bytes);
                 }
                 Some(Slice::Fragment { lane, message_bytes, offset, bytes }) => {
+                    self.has_sent_fragment = true;
                     self.open_frame(Packing::Alone);
                     frame::put_fragment(lane, message_bytes, offset, &bytes, &mut self.bytes);
                 }
@@ -438,15 +448,19 @@ mod tests {
         let (mut outbox, mut reader, mut bytes) = (Outbox::default(), FrameReader::default(), Vec::new());
         outbox.up_with_flow_control(5, FORMAT);
         let mut deliver = |outbox: &mut Outbox, now_ms| {
-            outbox.take_at(now_ms, &mut bytes);
-            assert!(bytes.len() < 1 << 20, "{} bytes left at once", bytes.len());
-            let frames = frames(bytes.clone().into()).into_iter();
+            let mut sent = Vec::new();
+            while outbox.is_due() {
+                outbox.take_at(now_ms, &mut bytes);
+                sent.extend_from_slice(&bytes);
+            }
+            assert!(sent.len() < 1 << 20, "{} bytes left at once", sent.len());
+            let frames = frames(sent.into()).into_iter();
             let read: Vec<Envelope> = frames.flat_map(|it| reader.read(it).unwrap().unwrap()).collect();
             (read, reader.take_acknowledgement(now_ms).map(|(_, sequence)| sequence))
         };
         let large = [0, 1, 2].map(|number| chunk(1, number, 1 << 20));
         large.iter().for_each(|chunk| _ = outbox.push(chunk).unwrap());
-        assert!(deliver(&mut outbox, 0).0.is_empty() && !outbox.is_due(), "the window is full");
+        assert!(deliver(&mut outbox, 0).0.is_empty() && outbox.has_fragments());
 
         outbox.push(&chunk(2, 0, 100)).unwrap();
         outbox.push(&envelope(3)).unwrap();

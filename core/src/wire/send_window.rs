@@ -12,6 +12,8 @@ use crate::knobs::Knob;
 
 /// The window of a link that has been idle.
 const WINDOW_BYTES_MIN: usize = 64 << 10;
+/// The smallest window of a link that may be narrow.
+const NARROW_WINDOW_BYTES_MIN: usize = 32 << 10;
 /// The largest window of a link without latency. If its bandwidth drops suddenly, a heartbeat waits behind this much.
 const NEARBY_WINDOW_BYTES_MAX: usize = 2 << 20;
 const WINDOW_BYTES_MAX: usize = 32 << 20;
@@ -25,6 +27,8 @@ const QUEUE_MS: u64 = 50;
 const ROUND_TRIP_MS_MAX: u64 = 150;
 /// A measurement of the round trip is replaced by a longer one after this time, because routes change.
 const ROUND_TRIP_KEPT_MS: u64 = 2_000;
+/// Under load, it grows by at most this much, so that no queue grows suddenly.
+const ROUND_TRIP_STEP_MS: u64 = 25;
 /// A link may be narrow if its round trip grows under load, or if a frame takes this much longer. Its window then follows
 /// only its deliveries, until it has not been full for some time.
 const NARROW_DELAY_MS: u64 = 4 * QUEUE_MS;
@@ -75,15 +79,26 @@ pub(super) enum Liveness {
 
 impl SendWindow {
     fn bytes_min(&self) -> usize {
-        let for_distance = if self.narrow_ms.is_some() { 0 } else { self.round_trip_ms as usize * MIN_BYTES_PER_MS };
-        Knob::LinkWindowBytes.or(WINDOW_BYTES_MIN.max(for_distance))
+        Knob::LinkWindowBytes.or(match self.narrow_ms {
+            Some(_) => NARROW_WINDOW_BYTES_MIN,
+            None => WINDOW_BYTES_MIN.max(self.round_trip_ms as usize * MIN_BYTES_PER_MS),
+        })
+    }
+
+    fn bytes(&self) -> usize {
+        let bytes_max = NEARBY_WINDOW_BYTES_MAX + self.round_trip_ms as usize * MAX_BYTES_PER_MS;
+        (self.delivered_bytes * 3 / 2).min(bytes_max).min(WINDOW_BYTES_MAX).max(self.bytes_min())
     }
 
     /// Returns how many further bytes may be handed to the network.
     pub(super) fn room(&self) -> usize {
-        let bytes_max = NEARBY_WINDOW_BYTES_MAX + self.round_trip_ms as usize * MAX_BYTES_PER_MS;
-        let window = (self.delivered_bytes * 3 / 2).min(bytes_max).min(WINDOW_BYTES_MAX).max(self.bytes_min());
-        window.saturating_sub(self.unacked_bytes)
+        self.bytes().saturating_sub(self.unacked_bytes)
+    }
+
+    /// Returns how many bytes should leave together. Only whole frames are acknowledged, and if one filled the window,
+    /// the data would leave in bursts.
+    pub(super) fn burst_bytes(&self) -> usize {
+        self.bytes() / 4
     }
 
     pub(super) fn sent(&mut self, last_sequence: u64, bytes: usize, now_ms: u64) {
@@ -94,24 +109,27 @@ impl SendWindow {
     /// Takes the acknowledgement of all frames up to this one.
     pub(super) fn acknowledged(&mut self, sequence: u64, now_ms: u64) {
         self.silent_checks = 0;
+        let was_full = self.room() == 0;
+        let recent_ms = self.round_trip_ms + QUEUE_MS;
         let mut bytes = 0;
         while let Some(sent) = self.unacked.pop_front_if(|sent| sent.last_sequence <= sequence) {
-            bytes += sent.bytes;
+            self.unacked_bytes -= sent.bytes;
+            // A large frame is acknowledged at one moment, although it was delivered over a longer time.
+            bytes += sent.bytes * recent_ms as usize / now_ms.saturating_sub(sent.at_ms).max(recent_ms) as usize;
             if sent.last_sequence == sequence {
                 self.measure(&sent, now_ms);
             }
         }
-        if self.narrow_ms.is_some() && self.room() == 0 {
+        if self.narrow_ms.is_some() && was_full {
             self.narrow_ms = Some(now_ms);
         }
         self.narrow_ms.take_if(|narrow_ms| now_ms >= *narrow_ms + NARROW_KEPT_MS);
-        self.unacked_bytes -= bytes;
         self.delivered_bytes += bytes;
         match self.deliveries.back_mut() {
             Some((at_ms, of_same_time)) if *at_ms == now_ms => *of_same_time += bytes,
             _ => self.deliveries.push_back((now_ms, bytes)),
         }
-        let since_ms = now_ms.saturating_sub(self.round_trip_ms + QUEUE_MS);
+        let since_ms = now_ms.saturating_sub(recent_ms);
         while let Some((_, old_bytes)) = self.deliveries.pop_front_if(|(at_ms, _)| *at_ms < since_ms) {
             self.delivered_bytes -= old_bytes;
         }
@@ -120,12 +138,14 @@ impl SendWindow {
     fn measure(&mut self, sent: &Sent, now_ms: u64) {
         let (took_ms, before_ms) = (now_ms.saturating_sub(sent.at_ms), self.round_trip_ms);
         let is_outdated = self.measured_ms.is_none_or(|measured_ms| now_ms >= measured_ms + ROUND_TRIP_KEPT_MS);
+        let is_loaded = sent.under_way_bytes >= quantum_bytes();
         if sent.under_way_bytes <= Knob::LinkWindowBytes.or(WINDOW_BYTES_MIN) && (is_outdated || took_ms <= before_ms) {
-            self.round_trip_ms = took_ms.min(ROUND_TRIP_MS_MAX);
+            let longest_ms = if is_loaded { before_ms + ROUND_TRIP_STEP_MS } else { u64::MAX };
+            self.round_trip_ms = took_ms.min(longest_ms).min(ROUND_TRIP_MS_MAX);
             self.measured_ms = Some(now_ms);
         }
-        let has_grown = self.round_trip_ms > before_ms + QUEUE_MS / 2;
-        if sent.under_way_bytes >= quantum_bytes() && (has_grown || took_ms > before_ms + NARROW_DELAY_MS) {
+        let has_grown = self.round_trip_ms >= before_ms + ROUND_TRIP_STEP_MS;
+        if is_loaded && (has_grown || took_ms > before_ms + NARROW_DELAY_MS) {
             self.narrow_ms = Some(now_ms);
         }
     }
@@ -168,25 +188,29 @@ impl Acknowledger {
 mod tests {
     use super::*;
 
-    /// Keeps a link busy for five seconds. Returns the bytes of the last second, and their longest delay in ms.
+    /// Keeps a link busy for ten seconds. Returns the bytes of the last second, and their longest delay in ms.
     fn saturate(bytes_per_ms: usize, round_trip_ms: u64) -> (usize, u64) {
         let mut window = SendWindow::default();
-        let mut on_the_way: VecDeque<(u64, u64, u64)> = VecDeque::new();
+        let mut on_the_way: VecDeque<(u64, u64, u64, usize)> = VecDeque::new();
         let mut free_at_us = 0;
-        let mut sequence = 0;
+        // A link begins with heartbeats.
+        let mut sequence = 1;
+        window.sent(sequence, 100, 0);
+        window.acknowledged(sequence, round_trip_ms);
         let mut last_second = (0, 0);
-        for now_ms in 0..5_000 {
-            while let Some((_, sent_ms, acked)) = on_the_way.pop_front_if(|(at_ms, ..)| *at_ms <= now_ms) {
+        for now_ms in round_trip_ms..10_000 {
+            while let Some((_, sent_ms, acked, bytes)) = on_the_way.pop_front_if(|(at_ms, ..)| *at_ms <= now_ms) {
                 window.acknowledged(acked, now_ms);
-                if now_ms >= 4_000 {
-                    last_second = (last_second.0 + quantum_bytes(), last_second.1.max(now_ms - sent_ms));
+                if now_ms >= 9_000 {
+                    last_second = (last_second.0 + bytes, last_second.1.max(now_ms - sent_ms));
                 }
             }
             while window.room() > 0 {
                 sequence += 1;
-                window.sent(sequence, quantum_bytes(), now_ms);
-                free_at_us = free_at_us.max(now_ms * 1_000) + (quantum_bytes() * 1_000 / bytes_per_ms) as u64;
-                on_the_way.push_back((free_at_us / 1_000 + round_trip_ms, now_ms, sequence));
+                let bytes = window.room().min(window.burst_bytes()).max(quantum_bytes());
+                window.sent(sequence, bytes, now_ms);
+                free_at_us = free_at_us.max(now_ms * 1_000) + (bytes * 1_000 / bytes_per_ms) as u64;
+                on_the_way.push_back((free_at_us / 1_000 + round_trip_ms, now_ms, sequence, bytes));
             }
         }
         last_second

@@ -77,6 +77,8 @@ pub(crate) struct Shared {
     pub ending: OnceLock<StopReason>,
     /// The number of bytes that waited for a link when a message was last added to one.
     pub link_bytes: AtomicU64,
+    /// How often a link has shown a sign of heavy load.
+    pub signs_of_load: AtomicU64,
     /// The number of messages that were dropped because too many waited for their link.
     pub link_refused: AtomicU64,
     /// The number of requests that were refused because an inbox or a mailbox was full.

@@ -112,6 +112,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         started: Instant::now(),
         ending: OnceLock::new(),
         link_bytes: AtomicU64::new(0),
+        signs_of_load: AtomicU64::new(0),
         link_refused: AtomicU64::new(0),
         inbox_refused: AtomicU64::new(0),
         admissions: Admissions::new(plan.connections, shards as usize),

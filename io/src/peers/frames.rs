@@ -70,6 +70,9 @@ async fn receive(
                 decoding = Some(deliver_bulky(handle, from, message)?);
             }
         }
+        if frames.has_sign_of_load() {
+            handle.node.shared.signs_of_load.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        }
         if let Some((_, sequence)) = frames.take_acknowledgement(runtime::now().mono_ms)
             && (stream.write_all(&sequence.to_le_bytes()).await.is_err() || stream.flush().await.is_err())
         {

@@ -118,7 +118,10 @@ impl PeerLink {
     }
 
     /// Closes the link if its peer has acknowledged nothing for some checks.
-    pub(crate) fn check(&self) {
+    pub(crate) fn check(&self, shared: &Shared) {
+        if self.outbox.borrow_mut().take_sign_of_load() {
+            shared.signs_of_load.fetch_add(1, Ordering::Relaxed);
+        }
         if self.outbox.borrow_mut().check() { self.wake_if_due() } else { self.dead.notify() }
     }
 

@@ -76,7 +76,7 @@ pub(crate) async fn run(mut shard: Shard, mut effects: ShardEffects, timing: Tim
         }
         if now.mono_ms >= check_at_ms {
             check_at_ms = now.mono_ms + check_every_ms(&timing);
-            effects.links.values().for_each(|link| link.check());
+            effects.links.values().for_each(|link| link.check(&handle.node.shared));
         }
         if now.mono_ms >= report_at_ms {
             let is_ready = report(&mut shard, &mut effects);
@@ -124,6 +124,7 @@ fn report(shard: &mut Shard, effects: &mut ShardEffects) -> bool {
         replicas.clear();
     }
     shared.readiness.report(handle.shard.0, replicas);
+    shard.set_signs_of_load(shared.signs_of_load.load(Relaxed));
     shard.set_joining(shared.readiness.is_joining());
     shard.set_leader_preference(shared.leader_priority.load(Relaxed), shared.is_disk_slow.load(Relaxed));
     is_ready

@@ -127,7 +127,11 @@ impl<B: Backend> Administration<'_, B> {
     /// not among them.
     pub async fn remove(&self, member: MemberRef) -> Result<(NodeId, Arc<Members>), Error> {
         let action = format!("remove member {member}");
-        self.audit(&action, members::remove(self.call, member).await)
+        let removed = async {
+            crate::status::check_is_no_relay(self.call, &member).await?;
+            members::remove(self.call, member).await
+        };
+        self.audit(&action, removed.await)
     }
 
     /// Makes the node read its configuration file again. Returns the settings that have changed.

@@ -93,7 +93,11 @@ pub(super) async fn refuse_as<S: AsyncRead + AsyncWrite + Unpin>(
             let response = unavailable(why, is_for_etcd_or_consul(stream.first_bytes()));
             send_and_close(stream, response.as_bytes()).await;
         }
-        Ok((Protocol::Text, stream)) => send_and_close(stream, format!("-ERR {why}\r\n").as_bytes()).await,
+        Ok((Protocol::Text, stream)) => {
+            // Redis clients repeat a command after this code.
+            let code = if matches!(why, Reason::DiskFull) { "CLUSTERDOWN" } else { "ERR" };
+            send_and_close(stream, format!("-{code} {why}\r\n").as_bytes()).await;
+        }
         Ok((Protocol::Unknown, _)) => {}
         Err(error) => tracing::debug!(%error, "a refused client disconnected before it received the reason"),
     }

@@ -126,6 +126,10 @@ impl Network {
         self.bandwidth = bytes_per_ms;
     }
 
+    pub(crate) fn is_slow(&self) -> bool {
+        self.bandwidth.is_some()
+    }
+
     /// Ends all blocks, and the limit of the bandwidth.
     pub(crate) fn heal_links(&mut self) {
         self.bandwidth = None;

@@ -121,6 +121,8 @@ fn blocked_links(world: &mut World, hosts: &[usize], rng: &mut Rng) -> Result<()
 
 /// The links of a leader drop all datagrams for a little less than half of an election timeout, again and again.
 fn flapping_leader(world: &mut World, plan: &Plan, hosts: &[usize], rng: &mut Rng) -> Result<(), Violation> {
+    // Recent load would excuse the gaps.
+    stay_ready(world, hosts, 6_000)?;
     let group = *rng.pick(&all_groups(plan.groups).collect::<Vec<_>>());
     let has_spare_voter = hosts.iter().filter(|host| world.votes(**host)).count() >= 3;
     let Some(leader) = world.leader_host(group).filter(|_| has_spare_voter) else { return Ok(()) };

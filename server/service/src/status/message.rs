@@ -10,18 +10,21 @@ use drey_core::system::Member;
 use drey_core::{DiskSpace, DiskSpaceLevel, Error, NodeId, ShardId};
 use drey_io::calls::buckets::join_all;
 use drey_io::internal::ReplicaReadiness;
-use drey_io::{NodeStatus, Role, runtime};
+use drey_io::{NodeStatus, OtherMember, Role, runtime};
 use futures_lite::future;
 
+use crate::members::MemberRef;
 use crate::{Backend, Call, findings};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Returns the status of the member that the request names, or of this node.
 pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResponse, Error> {
-    let mut status = match call.other_member(&request.member)? {
-        Some(other) if request.probe_disk => other.ask(|client| async move { client.probed_status("").await }).await?,
-        Some(other) => other.ask(|client| async move { client.status().await }).await?,
+    let mut status = match way_to(call, &request.member)? {
+        Some((other, name)) if request.probe_disk => {
+            other.ask(|client| async move { client.probed_status(&name).await }).await?
+        }
+        Some((other, name)) => other.ask(|client| async move { client.status_of(&name).await }).await?,
         None if request.probe_disk => {
             let disk_hangs = drey_io::internal::does_disk_hang(call.backend().node()?).await;
             StatusResponse { disk_hangs, ..of_this_node(call).await? }
@@ -33,6 +36,49 @@ pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResp
         status.findings.retain(|finding| finding.bucket.is_empty() || call.caller().may_see(&rules, &finding.bucket));
     }
     Ok(status)
+}
+
+/// Returns whom to ask for the status of a member, and for which name. That is the member itself, or the relay of its link.
+fn way_to(call: &Call, name: &str) -> Result<Option<(OtherMember, String)>, Error> {
+    let Some(member) = call.other_member(name)? else { return Ok(None) };
+    let node = call.backend().node()?;
+    let members = drey_io::internal::members(node);
+    let mut relayed = drey_io::internal::relayed_members(node).into_iter();
+    let relay = relayed.find(|(peer, _)| members.get(*peer).is_some_and(|peer| peer.name == name));
+    Ok(match relay.and_then(|(_, relay)| members.get(relay)) {
+        Some(relay) => call.other_member(&relay.name)?.map(|relay| (relay, name.to_owned())),
+        None => Some((member, String::new())),
+    })
+}
+
+/// Fails if another member reaches a third one only through this one, whose removal would cut their link.
+pub(crate) async fn check_is_no_relay<B: Backend>(call: &Call<B>, relay: &MemberRef) -> Result<(), Error> {
+    let Ok(node) = call.backend().node() else { return Ok(()) };
+    let status = call.backend().status().await?;
+    let is_named = |member: &&Member| match relay {
+        MemberRef::Id(id) => member.id == *id,
+        MemberRef::Name(name) => member.name == *name,
+    };
+    let Some(relay) = status.members.iter().find(is_named) else { return Ok(()) };
+    let relayed_peer = async |member: &Member| {
+        if member.id == status.node {
+            let mut relayed = drey_io::internal::relayed_members(node).into_iter();
+            return relayed.find(|(_, through)| *through == relay.id).map(|(peer, _)| peer);
+        }
+        let other = call.other_member(&member.name).ok().flatten().filter(|_| status.reachable.contains(&member.id))?;
+        let peers = other.ask(|client| async move { client.status().await }).await.ok()?.members;
+        peers.iter().find(|peer| peer.relayed_by == relay.id.0).map(|peer| NodeId(peer.id))
+    };
+    let others: Vec<&Member> = status.members.iter().filter(|member| member.id != relay.id).collect();
+    let peers = join_all(others.iter().map(|member| Box::pin(relayed_peer(member)))).await;
+    let mut links = others.iter().zip(peers);
+    match links.find_map(|(from, peer)| Some((from, others.iter().find(|to| Some(to.id) == peer)?))) {
+        Some((from, to)) => Err(Error::Refused(format!(
+            "{} reaches {} only through {}: repair that link first",
+            from.name, to.name, relay.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Returns the statuses of the other members that `own` can reach, without those that do not answer at once.

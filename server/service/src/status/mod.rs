@@ -9,6 +9,7 @@ use drey_core::Error;
 use drey_io::NodeStatus;
 
 use crate::{Backend, Call, logging};
+pub(crate) use message::check_is_no_relay;
 pub use message::{of_member, of_others};
 
 /// Returns the node's view of itself and its cluster. Never waits for another node.

@@ -205,6 +205,7 @@ impl Links {
             has_last_waited: false,
             acks: Vec::new(),
             way: Default::default(),
+            signs_of_load: 0,
         });
     }
 
@@ -470,7 +471,8 @@ impl Links {
             }
             for (outbox, hello) in peer.out.iter_mut().zip(&peer.hellos).filter(|(outbox, _)| outbox.is_due()) {
                 datagram.extend_from_slice(hello);
-                for _ in 0..TAKES_PER_TICK_MAX {
+                // A datagram arrives at one moment, so on a slow link it must be short.
+                for _ in 0..if peer.way.is_slow { 1 } else { TAKES_PER_TICK_MAX } {
                     outbox.take_at(now_ms, &mut self.frames);
                     if !peer.way.swallows {
                         datagram.extend_from_slice(&self.frames);

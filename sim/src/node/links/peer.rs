@@ -48,6 +48,7 @@ pub(super) struct Peer {
     /// The acknowledgements to send: the peer's shard, its link, and the last frame.
     pub(super) acks: Vec<Ack>,
     pub(super) way: Way,
+    pub(super) signs_of_load: u64,
 }
 
 impl Peer {
@@ -91,6 +92,7 @@ impl Peer {
                 None => received.late += 1,
             }
         }
+        self.signs_of_load += u64::from(reader.has_sign_of_load());
         if let Some((link, sequence)) = reader.take_acknowledgement(now_ms) {
             self.acks.push(Ack { shard: hello.shard, link, sequence });
         }

@@ -21,6 +21,8 @@ pub(super) struct Way {
     is_blocked: bool,
     /// Whether the link drops its frames.
     pub(super) swallows: bool,
+    /// Whether its bandwidth is limited.
+    pub(super) is_slow: bool,
 }
 
 impl Way {
@@ -49,6 +51,7 @@ impl Links {
         for (&id, peer) in &mut self.peers {
             let way = &mut peer.way;
             way.is_blocked = !network.connects(own, peer.host);
+            way.is_slow = network.is_slow();
             way.swallows = match way.relay {
                 Some((relay, _)) => {
                     !is_relay(relay) || network.swallows(own, relay) || network.swallows(relay, peer.host)
@@ -83,12 +86,18 @@ impl Links {
         replaced
     }
 
+    /// Returns how often a link has shown a sign of heavy load.
+    pub(crate) fn signs_of_load(&self) -> u64 {
+        self.peers.values().map(|peer| peer.signs_of_load).sum()
+    }
+
     /// Closes the links whose frames have not been acknowledged for some checks. Returns their peers.
     pub(crate) fn close_dead(&mut self, now_ms: u64, check_every_ms: u64) -> Vec<NodeId> {
         let mut dead = Vec::new();
         if now_ms >= self.checked_ms + check_every_ms {
             self.checked_ms = now_ms;
             for (&id, peer) in &mut self.peers {
+                peer.signs_of_load += peer.out.iter_mut().map(|it| u64::from(it.take_sign_of_load())).sum::<u64>();
                 if peer.out.iter_mut().fold(false, |is_dead, outbox| !outbox.check() || is_dead) {
                     peer.disconnect(now_ms);
                     dead.push(id);

@@ -19,7 +19,7 @@ pub(super) struct StatusRequest {
 }
 
 impl Process {
-    /// Tells all shards whether one of them waits for a vote, as the real server does.
+    /// Tells all shards whether one of them waits for a vote, and of the load on the links, as the real server does.
     pub(super) fn share_joining(&mut self, now_ms: u64) {
         if now_ms < self.joining_shared_ms + SHARE_EVERY_MS {
             return;
@@ -27,6 +27,8 @@ impl Process {
         self.joining_shared_ms = now_ms;
         let is_joining = self.judge_replicas(now_ms).iter().any(|replica| replica.report.awaits_vote);
         self.shards.iter_mut().for_each(|running| running.shard.set_joining(is_joining));
+        let signs_of_load = self.links.signs_of_load();
+        self.shards.iter_mut().for_each(|running| running.shard.set_signs_of_load(signs_of_load));
     }
 
     fn judge_replicas(&mut self, now_ms: u64) -> Vec<ReplicaReadiness> {
