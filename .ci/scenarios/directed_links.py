@@ -166,7 +166,8 @@ def combinations():
 def try_diagnosis(network, cluster, clients):
     """With one blocked link, all nodes serve. Operators must still learn of it."""
     def drey(*words):
-        command = [PROGRAM, "--server", cluster.nodes[0].address, *words]
+        node = cluster.nodes[0]
+        command = [PROGRAM, "--server", node.address, "--cluster-secret-file", node.log.with_name("secret"), *words]
         return subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
 
     try_links(network, clients, [("n1", "n2")])
