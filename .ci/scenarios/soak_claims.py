@@ -177,9 +177,9 @@ def verify_revoked(quorums, name, holders):
         machine = holder.machine
         for _ in range(REVOKED_CHECKS):
             since = time.monotonic() - REVOKED_WITHIN_S
-            # A node cannot learn anything while it is frozen, and serves local reads without a quorum.
-            was_frozen = any(absence.cause == "frozen" and absence.healed > since for absence in machine.absences)
-            is_exempt = was_frozen or machine.is_earlier() or quorums.had_outage(0, since)
+            # A node cannot learn anything while it is frozen or cut off, and serves local reads without a quorum.
+            causes = {absence.cause for absence in machine.absences if absence.healed > since}
+            is_exempt = causes & {"frozen", "behind one-way links"} or machine.is_earlier() or quorums.had_outage(0, since)
             if machine.runs() and not is_exempt:
                 tried.add(machine)
                 if calls := holder.served():

@@ -30,6 +30,8 @@ const READY_MS_MAX: u64 = 30_000;
 /// A full link, its large values and its window are about a tenth of real ones.
 const BYTES_PER_MS: u64 = 300;
 const WINDOW_BYTES: usize = 4_000;
+/// The delay that the windows of links allow on a full one.
+const QUEUE_MS_MAX: u64 = 300;
 const VALUE_BYTES: usize = 24_000;
 const VALUES: usize = 48;
 
@@ -47,7 +49,9 @@ pub(crate) fn run(world: &mut World, plan: &Plan) -> Result<(), Violation> {
     await_readiness(world, &hosts)?;
     let has_real_sizes = [Knob::PieceBytes, Knob::FragmentBytes].into_iter().all(|knob| plan.knob(knob).is_none())
         && plan.network.outbox_bytes_max == OUTBOX_BYTES_MAX;
-    if has_real_sizes && !plan.is_dense() && rng.chance(600) {
+    // A leader steps down when its requests would stop waiting for a leader, which takes 4 s outside of the simulator.
+    let outlasts_queues = plan.timing.leader_wait_ms > QUEUE_MS_MAX;
+    if has_real_sizes && !plan.is_dense() && rng.chance(600) && outlasts_queues {
         Knob::LinkWindowBytes.set(Some(WINDOW_BYTES));
         full_links(world, plan, &hosts, rng)?;
         Knob::LinkWindowBytes.set(plan.knob(Knob::LinkWindowBytes));
