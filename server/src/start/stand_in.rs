@@ -35,7 +35,7 @@ impl StandIn {
             Node::start_blocking(config)
         })?;
         let mut listeners = Vec::new();
-        for port in args.further_ports().into_iter().map(|(_, port)| port).chain([address.port()]) {
+        for port in args.further_ports().map(|(_, port)| port).chain([address.port()]) {
             let bound = BoundListener::bind(SocketAddr::new(address.ip(), port))?;
             listeners.push(drey_io::internal::accept(bound, &node.handle())?);
         }
