@@ -98,7 +98,7 @@ impl Links {
             self.checked_ms = now_ms;
             for (&id, peer) in &mut self.peers {
                 peer.signs_of_load += peer.out.iter_mut().map(|it| u64::from(it.take_sign_of_load())).sum::<u64>();
-                if peer.out.iter_mut().fold(false, |is_dead, outbox| !outbox.check() || is_dead) {
+                if peer.out.iter_mut().any(|outbox| !outbox.check()) {
                     peer.disconnect(now_ms);
                     dead.push(id);
                 }
