@@ -28,6 +28,7 @@ const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("fault", "drill interrupted", "calm groups seldom change their leaders"),
     ("request", "ChangesEnd", "only the shard itself sends it to its store"),
     ("extended read", "Changes", "only the shard itself sends it to its store"),
+    ("extended read", "KeptReply", "only the shard itself sends it to its store"),
     ("answer", "ChangesAwaited", "it never leaves the shard"),
 ];
 const NOT_OF_CORE: &str = "only the parts around core return it";
