@@ -179,7 +179,8 @@ def verify_revoked(quorums, name, holders):
             since = time.monotonic() - REVOKED_WITHIN_S
             # A node cannot learn anything while it is frozen or cut off, and serves local reads without a quorum.
             causes = {absence.cause for absence in machine.absences if absence.healed > since}
-            is_exempt = causes & {"frozen", "behind one-way links"} or machine.is_earlier() or quorums.had_outage(0, since)
+            was_away = causes & {"frozen", "behind one-way links"}
+            is_exempt = was_away or machine.is_earlier() or quorums.had_outage(0, since)
             if machine.runs() and not is_exempt:
                 tried.add(machine)
                 if calls := holder.served():
