@@ -50,10 +50,9 @@ impl MeasuredNode {
         (calls(), self.take_cost(what).0)
     }
 
-    /// Returns the number of allocations during some calls.
-    pub(super) fn count_allocations(&mut self, what: &str, calls: impl FnOnce()) -> u64 {
-        self.take_cost(what);
-        calls();
+    /// Returns the number of allocations since the last count, up to the end of a call.
+    pub(super) fn count_allocations(&mut self, what: &str, call: impl FnOnce()) -> u64 {
+        call();
         self.take_cost(what).1
     }
 
@@ -96,7 +95,8 @@ fn serve(limits: &str) -> ! {
 
 fn report_costs() {
     let (mut bytes_before, mut reads_before) = (0, StoreReads::default());
-    for _ in std::io::stdin().lines() {
+    // A line that is kept would count as an allocation.
+    while std::io::stdin().lock().skip_until(b'\n').unwrap() > 0 {
         let (bytes, reads) = (LIVE_BYTES.load(Relaxed), StoreReads::so_far());
         let peak_bytes = (PEAK_BYTES.swap(bytes, Relaxed) - bytes_before).max(0).cast_unsigned();
         let allocated_bytes = ALLOCATED_BYTES.swap(0, Relaxed);

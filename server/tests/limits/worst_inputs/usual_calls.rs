@@ -14,15 +14,14 @@ use super::measured_node::MeasuredNode;
 use crate::support::http::Client;
 use crate::support::redis::Redis;
 
-/// The node may still allocate for a call after its reply. That is rounded away in a sample of so many calls.
-const CALLS_PER_SAMPLE: u64 = 8;
-/// Timers and full pages only add allocations, so the lowest sample counts. A busy machine needs more samples.
+/// A sample is the median of so many calls. A sum would include the node's timers, which allocate more during a slow
+/// sync. A minimum would leave out what the node allocates after a reply.
+const CALLS_PER_SAMPLE: usize = 9;
+/// Full pages, and a view that a recent read has asked for, only add allocations, so the lowest sample counts.
 const SAMPLES_MIN: usize = 20;
 const SAMPLES_MAX: usize = 300;
 
 /// Each command has the depth of its pipeline, and the budget of all of it. `#` is another number each time.
-/// The budgets of `GET` are exact. The others have a margin, because on a busy machine each sample of
-/// writes meets a timer.
 const COMMANDS: [(&str, usize, u64); 10] = [
     ("SET key value", 1, 48),
     ("SET key value", 16, 200),
@@ -61,9 +60,10 @@ fn check(
 ) {
     let mut lowest = u64::MAX;
     for sample in 1..=SAMPLES_MAX {
-        prepare();
-        let allocations = node.count_allocations(what, || (0..CALLS_PER_SAMPLE).for_each(|_| call()));
-        lowest = lowest.min((allocations + CALLS_PER_SAMPLE / 2) / CALLS_PER_SAMPLE);
+        node.count_allocations(what, &mut prepare);
+        let mut counts = [(); CALLS_PER_SAMPLE].map(|()| node.count_allocations(what, &mut call));
+        counts.sort_unstable();
+        lowest = lowest.min(counts[CALLS_PER_SAMPLE / 2]);
         if sample >= SAMPLES_MIN && lowest <= budget {
             break;
         }
