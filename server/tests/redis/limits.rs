@@ -245,6 +245,17 @@ fn a_full_bucket_refuses_only_the_pipelined_transactions_that_add_to_it() {
 }
 
 #[test]
+fn a_history_keeps_each_pipelined_transaction() {
+    let (cluster, mut client) = single();
+    drey(&cluster, "create past --history 1h").done();
+    client.request("SELECT past");
+    let pipeline = ["SET n 7", "INCR n", "INCRBYFLOAT n 1"].map(|line| format!("MULTI\r\n{line}\r\nEXEC\r\n"));
+    client.0.get_mut().write_all(pipeline.concat().as_bytes()).unwrap();
+    assert_eq!([(); 9].map(|()| client.reply())[8], "9");
+    assert_eq!(drey(&cluster, "history past n").done().text().lines().count(), 3);
+}
+
+#[test]
 fn workers_empty_a_full_bucket_that_nothing_else_lets_grow() {
     const TAKE: &str = "local job = redis.call('LPOP', 'waiting') redis.call('SET', 'lock', job, 'EX', 100) \
                         redis.call('ZADD', 'running', 1, job) return job";

@@ -1,11 +1,14 @@
 //! Runs the consecutive `MULTI` blocks of a pipeline as one transaction, so that they share their round trips.
 //!
 //! Each block is still atomic, and they keep their order. If the whole meets a limit, it has no effects, and the blocks
-//! run one by one, so that each gets the reply that it would have had alone.
+//! run one by one, so that each gets the reply that it would have had alone. They also do in a bucket with history,
+//! which must keep the state after each block.
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_service::Call;
+use drey_core::operation::ReadMode;
+use drey_io::calls::states;
+use drey_service::{Backend, Call};
 
 use super::{Replies, Session};
 use crate::access;
@@ -35,6 +38,10 @@ impl Session {
         if blocks.len() < 2 {
             return None;
         }
+        if self.has_history(call).await != Ok(false) {
+            self.separate_blocks = blocks.len() - 1;
+            return None;
+        }
         let mut transaction = Transaction::default();
         for invocation in blocks.iter().flatten() {
             // A failure breaks the transaction, which then has no effects.
@@ -59,6 +66,12 @@ impl Session {
             connection.reply(call, self.protocol, &all);
         }
         Some(blocks.iter().map(|block| block.len() + 2).sum())
+    }
+
+    /// Asks this node's replica whether the bucket has a history. Asking the leader would cost another round trip.
+    async fn has_history(&self, call: &Call) -> Result<bool, Error> {
+        let state = states::of_bucket(call.backend().node()?, ReadMode::Local, &self.bucket).await?;
+        Ok(state.is_some_and(|state| state.history.is_some()))
     }
 
     /// Returns the commands of the complete blocks at the start of the requests, as far as they can run together.
