@@ -7,9 +7,11 @@ of which 16 differ by more than the names of the nodes.
 import base64
 import concurrent.futures
 import contextlib
+import functools
 import http.client
 import itertools
 import json
+import select
 import subprocess
 import time
 
@@ -23,6 +25,7 @@ from service import CHANNEL_OPTIONS, Service, grpc, until_answered
 
 VOTERS = ("n1", "n2", "n3")
 REPLICA = "n4"
+CLUSTER_PORT = PORT + 1
 CALL_S = 3
 SETTLED_WITHIN_S = 40
 # A state counts when it has lasted for so long. Nodes need about 3 s to notice a dead link.
@@ -41,6 +44,7 @@ class Client:
         channel = grpc.insecure_channel(self.address, options=CHANNEL_OPTIONS)
         self.service = Service(self.address, channel)
         self.health = health_pb2_grpc.HealthStub(channel)
+        self.cluster_address = f"{network.hosts[name]}:{CLUSTER_PORT}"
 
     def http(self, method, path, body=None):
         with contextlib.closing(http.client.HTTPConnection(self.address, timeout=CALL_S)) as connection:
@@ -48,8 +52,8 @@ class Client:
             response = connection.getresponse()
             return response.status, response.read(), response.headers
 
-    def redis(self, *words):
-        connection = Connection(self.address, CALL_S)
+    def redis(self, *words, address=None):
+        connection = Connection(address or self.address, CALL_S)
         with connection.socket, connection.input:
             return connection.call(*words)
 
@@ -80,6 +84,14 @@ class Client:
         kind, address = self.redis("SENTINEL", "GET-MASTER-ADDR-BY-NAME", "mymaster")
         return self.names[address[0][1].decode()] if kind == "*" else None
 
+    def master(self):
+        """Returns the node to which the clients of Redis Cluster are sent, if this node names one."""
+        kind, slots = self.redis("CLUSTER", "SLOTS", address=self.cluster_address)
+        if kind != "*":
+            return None
+        _, (_, _, (_, ((_, host), *_)), *_) = slots[0]
+        return self.names[host.decode()]
+
     def questions(self):
         """Returns functions that each say whether the node serves a protocol, or says that it does."""
         value = str(time.monotonic()).encode()
@@ -97,6 +109,7 @@ class Client:
             "KnownLeader": lambda: self.http("GET", "/v1/kv/n1?stale")[2]["X-Consul-KnownLeader"] == "true",
             "Consul's leader": lambda: self.http("GET", "/v1/status/leader")[1].strip() != b'""',
             "Sentinel": self.primary,
+            "Redis Cluster": self.master,
         }
 
 
@@ -113,7 +126,7 @@ def disagreements(clients, serving):
         answers = dict(zip(questions, pool.map(answer, questions.values()), strict=True))
     wrong = [f"{name}: {what}: {said}" for (name, what), said in answers.items() if bool(said) != (name in serving)]
     wrong += [f"{name} names the primary {said}" for (name, what), said in answers.items()
-              if what == "Sentinel" and said and said not in serving]
+              if what in ("Sentinel", "Redis Cluster") and said and said not in serving]
     return wrong + [f"{one.name} fails /livez" for one in clients if one.http("GET", "/livez")[0] != 200]
 
 
@@ -138,8 +151,18 @@ def block(network, links):
         """)
 
 
+def is_open(connection):
+    """Returns whether an idle connection is open, without sending anything on it."""
+    return not select.select([connection.socket], [], [], 0)[0]
+
+
 def try_links(network, clients, blocked):
     serving = able_to_serve([client.name for client in clients], blocked)
+    subscribers = {}
+    for client in clients:
+        connection = Connection(client.address, CALL_S)
+        if answer(functools.partial(connection.call, "SUBSCRIBE", "news")) and is_open(connection):
+            subscribers[client.name] = connection
     block(network, blocked)
     begun = agreed = time.monotonic()
     wrong = []
@@ -147,6 +170,10 @@ def try_links(network, clients, blocked):
         if wrong := disagreements(clients, serving):
             agreed = time.monotonic()
         time.sleep(0.3)
+    wrong += [f"{name} keeps its Redis connection" for name, connection in subscribers.items()
+              if name not in serving and is_open(connection)]
+    for connection in subscribers.values():
+        connection.socket.close()
     what = ", ".join(f"{source}>{target}" for source, target in sorted(blocked)) or "nothing"
     check(not wrong, f"{what} blocked: {', '.join(sorted(serving)) or 'no nodes'} serve, and all say so"
                      f" after {agreed - begun:.1f} s")
@@ -206,7 +233,8 @@ def try_flapping_leader(network, clients):
 
 def script(cleanup, directory):
     network = Network([*VOTERS, REPLICA])
-    _, cluster, _ = start_in_network(cleanup, directory, len(VOTERS), network)
+    options = ["--redis-cluster-port", str(CLUSTER_PORT)]
+    _, cluster, _ = start_in_network(cleanup, directory, len(VOTERS), network, options)
     clients = [Client(name, network) for name in VOTERS]
     try_links(network, clients, [])
     try_diagnosis(network, cluster, clients)

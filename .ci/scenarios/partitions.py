@@ -227,7 +227,7 @@ TESTS = {
 }
 
 
-def start_in_network(cleanup, directory, nodes, network=None):
+def start_in_network(cleanup, directory, nodes, network=None, more_options=()):
     """Starts a cluster, and returns its network, itself and its services when it is ready."""
     stubs = directory / "stubs"
     stubs.mkdir()
@@ -238,7 +238,7 @@ def start_in_network(cleanup, directory, nodes, network=None):
     secret = directory / "secret"
     secret.touch(mode=0o600)
     secret.write_bytes(subprocess.run([PROGRAM, "secret"], capture_output=True, check=True).stdout)
-    options = ["--min-free-disk", "0", "--cluster-secret-file", str(secret), "--allow-anonymous"]
+    options = ["--min-free-disk", "0", "--cluster-secret-file", str(secret), "--allow-anonymous", *more_options]
     cluster = Cluster(directory, [directory / name for name in network.names[:nodes]], options, network)
     cleanup.callback(cluster.kill)
     cluster.start()
