@@ -28,13 +28,13 @@ const EXEMPT_AFTER_MS: u64 = 3_000;
 /// Why a replica keeps its node from being ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
-    /// It has not caught up yet.
+    /// The replica has not caught up yet.
     Behind,
-    /// It does not vote yet.
+    /// The replica does not vote yet.
     NoVote,
-    /// It has stopped advancing.
+    /// The replica has stopped advancing.
     Stalled,
-    /// It reaches a quorum, but no leader, for longer than an election takes.
+    /// The replica reaches a quorum, but no leader, for longer than an election takes.
     NoLeader,
 }
 

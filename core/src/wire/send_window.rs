@@ -136,7 +136,8 @@ impl SendWindow {
     }
 
     fn measure(&mut self, sent: &Sent, now_ms: u64) {
-        let (took_ms, before_ms) = (now_ms.saturating_sub(sent.at_ms), self.round_trip_ms);
+        let took_ms = now_ms.saturating_sub(sent.at_ms);
+        let before_ms = self.round_trip_ms;
         let is_outdated = self.measured_ms.is_none_or(|measured_ms| now_ms >= measured_ms + ROUND_TRIP_KEPT_MS);
         let is_loaded = sent.under_way_bytes >= quantum_bytes();
         if sent.under_way_bytes <= Knob::LinkWindowBytes.or(WINDOW_BYTES_MIN) && (is_outdated || took_ms <= before_ms) {

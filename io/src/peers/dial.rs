@@ -61,7 +61,9 @@ pub(super) async fn dial(link: Rc<PeerLink>, handle: Rc<ShardHandle>) {
         is_refusing.set(false);
         // It is enough if one shard reports the new address.
         let _update = (accepted.address != peer.address && handle.shard.0 == 0).then(|| {
-            let (handle, peer, address) = (Rc::clone(&handle), peer.clone(), accepted.address.clone());
+            let handle = Rc::clone(&handle);
+            let peer = peer.clone();
+            let address = accepted.address.clone();
             CancelOnDrop(runtime::spawn_boxed(async move { update_address(&handle, &peer, &address).await }))
         });
         let hold_ms = accepted.relay.map(|_| route.relayed());

@@ -64,7 +64,8 @@ fn call(count: usize) {
 async fn serve_line() {
     loop {
         sleep(PAUSE).await;
-        let (last, end) = (last_ticket(), Instant::now() + SLICE);
+        let last = last_ticket();
+        let end = Instant::now() + SLICE;
         while CALLED.get() < last && Instant::now() < end {
             call(CALLED_AT_ONCE);
             yield_now().await;
