@@ -119,6 +119,7 @@ def maintenance(cluster, etcdctl):
     check_equal(hashes, 3 * hashes[:1], "endpoint hashkv is the same on all nodes")
     check_equal(etcdctl("alarm list") + etcdctl("alarm disarm"), "", "alarm list and alarm disarm")
     check_equal(etcdctl("defrag").count("Finished"), 3, "defrag")
+    check("PASS" in etcdctl("check datascale"), "check datascale")
     check("Status: false" in etcdctl("auth status"), "auth status without tokens")
     follower = cluster.nodes[cluster.nodes.index(cluster.leader()) - 1]
     etcdctl(f"move-leader {members[follower.name]['ID']:x}")

@@ -63,6 +63,24 @@ async function large() {
     await empty();
     assert.equal(await bulk.getWaitingCount(), 0);
   }
+  await largeFlows(bulk);
+}
+
+// BullMQ adds a flow in one transaction, with a script for each job, and removes it in one script.
+async function largeFlows(bulk) {
+  const job = (name) => ({ name, queueName: bulk.name });
+  const children = Array.from({ length: 5_000 }, (_, number) => job(`child-${number}`));
+  const producer = new FlowProducer({ connection });
+  const removed = await producer.add({ ...job("parent"), children });
+  assert.equal(await bulk.getWaitingCount(), children.length);
+  await removed.job.remove();
+  assert.equal(await bulk.getWaitingCount(), 0);
+
+  const flow = await producer.add({ ...job("parent"), children });
+  const worker = new Worker(bulk.name, async ({ name }) => name, { connection, concurrency: CONCURRENCY });
+  while (!(await flow.job.isCompleted())) await setTimeout(200);
+  assert.equal(Object.keys(await flow.job.getChildrenValues()).length, children.length);
+  await worker.close();
 }
 
 // Each attempt has its own name, so that an earlier one cannot hide the loss of the last.
