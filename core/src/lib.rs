@@ -125,6 +125,7 @@ pub mod internal {
     pub use crate::knobs::Knob;
     pub use crate::machine::eviction::mark_default_ttls;
     pub use crate::machine::keys::{is_history, is_read_before_format, stretch_prefix};
+    pub use crate::machine::outlines::header_len;
     pub use crate::machine::settings::{LimitsChange, Policy};
     #[cfg(feature = "mutations")]
     pub use crate::mutation::switch::set_mutation;
@@ -149,6 +150,7 @@ pub mod internal {
     pub use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
     pub use crate::storage_jobs::long_jobs::Pause;
     pub use crate::storage_jobs::reader::Started;
+    pub use crate::store::outline::{Detail, Outline, Pinned, StoreMemory, VisitOutline};
     pub use crate::wire::envelope::{Body, Envelope};
 
     /// Users, roles and grants for keys.

@@ -20,6 +20,9 @@ pub const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3600 * 1000;
 pub const EXPIRED_PER_ENTRY: usize = 64;
 /// The same for a log entry without commands, which has nothing but a stamp of the clock.
 pub const EXPIRED_PER_STAMP: usize = 512;
+/// The size of the values after which a step of drey's own work ends, however few keys it has. Such steps let keys
+/// expire, purge dropped buckets, and delete ranges in a bucket with history.
+pub(crate) const STEP_BYTES_MAX: usize = 8 << 20;
 /// The longest jump of a group's clock that is not reported, in milliseconds.
 pub const CLOCK_JUMP_MS_MAX: u64 = 3_600_000;
 /// The longest time that the report of a leader's clock may be under way, in milliseconds. If a

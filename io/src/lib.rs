@@ -123,6 +123,7 @@ pub mod internal {
     pub use crate::backup::{LedGroup, RestoreReport, RestoredIdentities, Shipped, WithIdentities};
     pub use crate::extension::extend_with;
     pub use crate::files::disk_probe::does_disk_hang;
+    pub use crate::memory::in_use::memory_in_use;
     pub use crate::memory::{MemoryPlan, spare_memory};
     pub use crate::metrics::log_writes::LogProgress;
     pub use crate::metrics::peer_traffic::PeerTraffic;

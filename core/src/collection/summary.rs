@@ -112,6 +112,9 @@ impl Summary {
         let mut fields = head.get(..FIELDS_BYTES)?;
         Some(Summary::new(*Kind::ALL.get(usize::from(fields.get_u8()))?, fields.get_u64_le(), fields.get_u64_le()))
     }
+
+    /// The number of bytes that [`Summary::of_head`] reads.
+    pub(crate) const HEAD_BYTES: usize = FIELDS_BYTES;
 }
 
 impl fmt::Display for Summary {

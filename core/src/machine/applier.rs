@@ -9,8 +9,6 @@
 //! ([`Applier::leave_to_purge`]). The edits of a collection call its two halves: each edit is a change
 //! for watchers, but the head is stored once.
 
-use std::ops::ControlFlow;
-
 use bytes::Bytes;
 
 use crate::archive::is_unfinished;
@@ -19,15 +17,16 @@ use crate::error::Error;
 use crate::machine::feed::{RecentChange, RecentKind};
 use crate::machine::history::{Recorder, State};
 use crate::machine::keys::DataPrefix;
+use crate::machine::outlines::{KeyOutline, first_key};
 use crate::machine::pending::{Access, Footprint, MemoryBounds, PendingWrites, SortedReads, Undo};
 use crate::machine::quotas::eviction::{Evictable, SET_BY_CLIENT};
-use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged};
+use crate::machine::record::{Bucket, Lineage, StoredRecord, ValueHeader, ValueRecord, damaged};
 use crate::machine::reply::sizes::ReplySizes;
 use crate::machine::state::Machine;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::keyspace::locks::Attributes;
 use crate::operation::typed::{Entry, Reply};
-use crate::store::{Read, StoreError};
+use crate::store::{Detail, Outline, StoreError};
 use crate::types::{LogIndex, Term, Version};
 use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS};
 
@@ -93,7 +92,7 @@ pub(super) struct Applier<'a> {
     /// Some while the present command can still be refused.
     pub(super) undo: Option<Undo>,
     /// The key that is about to change, with its record from [`SortedReads`].
-    pub(super) read_ahead: Option<(Bytes, Option<Bytes>)>,
+    pub(super) read_ahead: Option<(Bytes, Option<Outline>)>,
 }
 
 /// The effect of a write on a key.
@@ -246,6 +245,24 @@ impl<'a> Applier<'a> {
         Ok(StoredValue { record: record.filter(|record| record.lives_at(target.hidden_ms)), expiry_ms })
     }
 
+    /// Like [`Applier::existing`], for a write that replaces or removes the key. Unless the write `needs_value`, the
+    /// record may come with an empty value.
+    pub(super) fn replaced(
+        &self,
+        target: &TargetBucket,
+        key: &Key,
+        needs_value: bool,
+    ) -> Result<StoredValue, StoreError> {
+        if needs_value || self.replaced_detail(target) == Detail::Values {
+            return self.existing(target, key);
+        }
+        let Some(KeyOutline { header, .. }) = KeyOutline::read(self, &target.store_key(key))? else {
+            return Ok(StoredValue::default());
+        };
+        let record = StoredRecord { header, value: Bytes::new() }.into();
+        Ok(StoredValue { record: header.lives_at(target.hidden_ms).then_some(record), expiry_ms: header.expiry_ms })
+    }
+
     /// Reads a user's key for an operation that a collection does not have.
     pub(super) fn existing_plain(&self, target: &TargetBucket, key: &Key) -> Result<StoredValue, Failure> {
         let existing = self.existing(target, key)?;
@@ -314,11 +331,14 @@ impl<'a> Applier<'a> {
         Ok(())
     }
 
-    /// Returns whether each [change](Applier::change) reads the value that it replaces.
-    pub(super) fn reads_replaced_values(&self, target: &TargetBucket) -> bool {
-        target.has_history
-            || self.machine.recent_changes.wants_previous()
-            || self.heap(target.data_version).collections > 0
+    /// Returns whether each [change](Applier::change) reads the record that it replaces.
+    pub(super) fn reads_replaced_records(&self, target: &TargetBucket) -> bool {
+        self.replaced_detail(target) == Detail::Values || self.heap(target.data_version).collections > 0
+    }
+
+    /// Returns how much of that record a change needs. Only a history and watchers need its value.
+    pub(super) fn replaced_detail(&self, target: &TargetBucket) -> Detail {
+        Detail::values_if(target.has_history || self.machine.recent_changes.wants_previous())
     }
 
     /// Removes keys that are in ascending order. Each has the expiry time of its stored value.
@@ -328,11 +348,11 @@ impl<'a> Applier<'a> {
         keys: Vec<(Bytes, Option<u64>)>,
         version: Version,
     ) -> Result<(), StoreError> {
-        let reads_values = self.reads_replaced_values(target);
-        let mut reads = SortedReads::default();
+        let reads_records = self.reads_replaced_records(target);
+        let mut reads = SortedReads::of(self.replaced_detail(target));
         let mut keys = keys.into_iter();
         while let Some((store_key, expiry_ms)) = keys.next() {
-            if reads_values {
+            if reads_records {
                 let later = keys.as_slice().iter().map(|(key, _)| key);
                 self.read_ahead = Some((store_key.clone(), reads.next(self, [&store_key].into_iter().chain(later))?));
             }
@@ -422,12 +442,7 @@ impl<'a> Applier<'a> {
     /// Returns whether no key has this data version.
     pub(super) fn is_empty(&self, data_version: Version) -> Result<bool, StoreError> {
         let (start, end) = self.machine.generation().data(data_version).range(&KeyRange::default());
-        let mut is_empty = true;
-        self.scan(&start, &end, false, &mut |_, _| {
-            is_empty = false;
-            ControlFlow::Break(())
-        })?;
-        Ok(is_empty)
+        Ok(first_key(self, &start, &end, false)?.is_none())
     }
 
     /// Leaves all keys with this data version to the purge, however many there are.
@@ -436,6 +451,7 @@ impl<'a> Applier<'a> {
         self.machine.dropped.insert(data_version);
         self.machine.due.forget(data_version);
         self.machine.sizes.forget(data_version);
+        self.machine.tallies.forget(data_version);
         self.machine.heaps.remove(&data_version);
     }
 }

@@ -56,10 +56,16 @@ impl Machine {
         let replies = applier.apply_entries(entries)?;
         let mut writes = applier.writes.take();
         drop(applier);
-        let generation = self.generation();
-        self.sizes.follow(reader, generation, &writes)?;
+        self.follow(reader, &writes)?;
         self.put_meta(&mut writes);
         Ok((writes, replies))
+    }
+
+    /// Adjusts the sizes and the counts of buckets to a write set that `reader` does not have yet.
+    pub(super) fn follow(&mut self, reader: &dyn Read, writes: &WriteSet) -> Result<(), StoreError> {
+        let generation = self.generation();
+        self.sizes.follow(reader, generation, writes)?;
+        self.tallies.follow(reader, generation, writes)
     }
 
     /// Like [`Machine::apply`], but writes to the store itself, in as many batches as the memory
@@ -103,6 +109,7 @@ impl Machine {
 
 impl Applier<'_> {
     fn apply_entries(&mut self, entries: &[Committed]) -> Result<Replies, StoreError> {
+        self.machine.tallies.begin_to_follow(self.machine.meta.applied);
         let mut replies = Replies::new();
         for entry in entries {
             if entry.index <= self.machine.meta.applied || self.machine.has_halted() {

@@ -75,11 +75,12 @@ impl Machine {
 
     fn is_blind_put(&self, command: &Command) -> bool {
         // A time to live needs the old expiry, a bound the old size, and a history the old value.
-        // That may also be a collection.
+        // That may also be a collection. A tally must know whether the key is new.
         let bucket = self.buckets.records.get(&command.bucket);
         matches!(command.write, Write::Put { ttl_ms: None, condition: None, return_previous: false, .. })
             && !self.buckets.histories.contains_key(&command.bucket)
             && bucket.is_some_and(|bucket| !self.heaps.contains_key(&bucket.data_version()))
+            && bucket.is_some_and(|bucket| !self.tallies.may_follow(bucket.data_version()))
             && bucket.is_some_and(|bucket| bucket.default_ttl_ms.is_none() && bucket.max_bytes.is_none())
             && (!command.id.is_some_and(|id| self.may_be_retry(id)) || is_on(Mutation::RetryCountsAsBlind))
     }

@@ -16,13 +16,15 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::limits::HISTORY_WRITE_BYTES_MAX;
+use crate::limits::{HISTORY_WRITE_BYTES_MAX, STEP_BYTES_MAX};
 use crate::machine::applier::{Applier, NewValue};
 use crate::machine::choices::{self, Choice};
 use crate::machine::collections::DueHashes;
 use crate::machine::keys::ExpiryPrefix;
 use crate::machine::next_expiry::bad_index_entry;
+use crate::machine::outlines::KeyOutline;
 use crate::store::{Read, StoreError};
+use crate::wire::format::FORMAT_WITH_STEP_BYTES;
 
 /// The first entries of a bucket's expiry index.
 struct DueEntries {
@@ -42,14 +44,16 @@ struct DueEntry {
 
 impl Applier<'_> {
     /// Removes at most `limit` due entries of the index with their keys, in the order of buckets,
-    /// times and keys. Keys that are removed together have one version. Returns the hashes that need a sweep.
+    /// times and keys. It removes fewer if their values are large, because a history or a watcher may need these.
+    /// Keys that are removed together have one version. Returns the hashes that need a sweep.
     pub(super) fn remove_expired(&mut self, limit: usize) -> Result<DueHashes, StoreError> {
         let mut hashes = DueHashes::new();
         let clock_ms = self.machine.meta.stamp.clock_ms;
         let group_version = self.next_version();
         let mut left = limit;
+        let mut left_bytes = if self.format >= FORMAT_WITH_STEP_BYTES { STEP_BYTES_MAX } else { usize::MAX };
         for (data_version, from_ms) in self.machine.due.until(clock_ms) {
-            if left == 0 {
+            if left == 0 || left_bytes == 0 {
                 break;
             }
             let generation = self.machine.generation();
@@ -60,18 +64,23 @@ impl Applier<'_> {
             let version = if target.has_history { self.version_of(&target).next() } else { group_version };
             for DueEntry { expiry_ms, key, index_key } in found.due {
                 // The entry's commands need the rest.
-                if target.has_history && self.recorder.bytes > HISTORY_WRITE_BYTES_MAX / 8 {
+                if left_bytes == 0 || (target.has_history && self.recorder.bytes > HISTORY_WRITE_BYTES_MAX / 8) {
                     found.next_ms = Some(expiry_ms);
                     break;
                 }
                 self.writes.insert(index_key, None);
                 let store_key = target.data.key(&key);
-                let Some(record) = self.find_value(&store_key)? else { continue };
-                if record.expiry_ms == Some(expiry_ms) {
+                let Some(KeyOutline { header, value_bytes, .. }) = KeyOutline::read(self, &store_key)? else {
+                    continue;
+                };
+                left_bytes = left_bytes.saturating_sub(value_bytes);
+                if header.expiry_ms == Some(expiry_ms) {
                     choices::note(|| Choice::Expired(name.clone(), key.clone()));
                     self.change(&target, store_key, Some(expiry_ms), NewValue::Expire, version)?;
                     self.machine.meta.version = group_version;
-                } else if record.head(&store_key)?.and_then(|head| head.sweep_ms).is_some_and(|at_ms| at_ms <= clock_ms)
+                } else if header.is_head
+                    && let Some(record) = self.find_value(&store_key)?
+                    && record.head(&store_key)?.and_then(|head| head.sweep_ms).is_some_and(|at_ms| at_ms <= clock_ms)
                 {
                     hashes.insert((data_version, key));
                 }

@@ -237,9 +237,15 @@ pub fn stretch_prefix(key: &[u8]) -> &[u8] {
 #[doc(hidden)]
 #[inline]
 pub fn is_history(key: &[u8]) -> bool {
+    matches!(kind_of(key), Some(KIND_CHANGES | KIND_REPLACED))
+}
+
+/// Returns the kind of a key of a group's state.
+#[inline]
+pub(super) fn kind_of(key: &[u8]) -> Option<u8> {
     let behind_number = |at: usize| Some(at + 1 + usize::from(*key.get(at)?));
     let kind = behind_number(1).and_then(behind_number).and_then(|at| key.get(at));
-    key.first() == Some(&STATE) && matches!(kind, Some(&(KIND_CHANGES | KIND_REPLACED)))
+    if key.first() == Some(&STATE) { kind.copied() } else { None }
 }
 
 /// Returns whether a start may read a key before it knows the format of the cluster. These are the first keys of a

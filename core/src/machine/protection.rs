@@ -168,9 +168,9 @@ impl Applier<'_> {
         let mut found = Amount::default();
         for (start, end) in ranges.iter().map(|range| data.range(range)) {
             if start < end && !found.reaches(limit) {
-                self.scan(&start, &end, false, &mut |_, record| {
+                self.scan_outlines(&start, &end, false, &mut |_, record| {
                     found.keys += 1;
-                    found.bytes += record.len();
+                    found.bytes += record.len;
                     if found.reaches(limit) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
                 })?;
             }

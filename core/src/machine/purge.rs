@@ -10,14 +10,52 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::limits::STEP_BYTES_MAX;
 use crate::machine::keys::{
     self, Generation, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_HEAP, KIND_LEASES, KIND_REPLACED, StoreRange,
 };
+use crate::machine::outlines::first_key;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::sorted::IndirectSort;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::Version;
+
+/// An engine may store a very large value in parts, each of which it must remove. That takes about as long as reading
+/// this fraction of the value.
+const REMOVED_BYTES_PER_READ_BYTE: usize = 32;
+
+/// One step of the purge.
+struct Removal {
+    writes: WriteSet,
+    keys_max: usize,
+    /// How much it has read, and the equivalent of what it has removed.
+    bytes: usize,
+}
+
+impl Removal {
+    fn is_full(&self) -> bool {
+        self.writes.changes.len() >= self.keys_max || self.bytes >= STEP_BYTES_MAX
+    }
+
+    /// Removes the keys of a range until the step is full. Returns the key at which to continue, if any are left.
+    fn remove(&mut self, reader: &dyn Read, start: Vec<u8>, end: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
+        let mut next = None;
+        if start.as_slice() >= end {
+            return Ok(None);
+        }
+        reader.scan_outlines(&start, end, false, &mut |key, record| {
+            if self.is_full() {
+                next = Some(key.to_vec());
+                return ControlFlow::Break(());
+            }
+            self.bytes += key.len() + record.start.len() + record.len / REMOVED_BYTES_PER_READ_BYTE;
+            self.writes.changes.insert(Bytes::copy_from_slice(key), None);
+            ControlFlow::Continue(())
+        })?;
+        Ok(next)
+    }
+}
 
 impl Machine {
     /// Returns whether there are keys to purge.
@@ -25,7 +63,7 @@ impl Machine {
         self.purge.sweep.is_some() || !self.dropped.is_empty()
     }
 
-    /// Returns the removal of about `limit` keys. `staging` is a generation that is being written
+    /// Returns the removal of about `limit` keys, or of fewer large ones. `staging` is a generation that is being written
     /// and must stay. [`Machine::needs_purge`] returns whether more keys are left.
     pub(crate) fn purge(
         &mut self,
@@ -33,30 +71,30 @@ impl Machine {
         limit: usize,
         staging: Option<u32>,
     ) -> Result<WriteSet, StoreError> {
-        let mut writes = WriteSet::default();
+        let mut removal = Removal { writes: WriteSet::default(), keys_max: limit, bytes: 0 };
         if let Some(from) = self.purge.sweep.take() {
             for (start, end) in self.garbage_ranges(staging) {
-                if let Some(next) = remove(reader, start.max(from.clone()), &end, limit, &mut writes)? {
+                if let Some(next) = removal.remove(reader, start.max(from.clone()), &end)? {
                     self.purge.sweep = Some(next);
-                    return Ok(writes);
+                    return Ok(removal.writes);
                 }
             }
         }
-        while writes.changes.len() < limit
+        while !removal.is_full()
             && let Some((created, from)) = self.next_dropped()
         {
             let generation = self.generation();
             for kind in [KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_REPLACED, KIND_LEASES, KIND_HEAP] {
                 let (start, end) = generation.numbered_range(kind, created);
-                if let Some(next) = remove(reader, start.max(from.clone()), &end, limit, &mut writes)? {
+                if let Some(next) = removal.remove(reader, start.max(from.clone()), &end)? {
                     self.purge.bucket = Some((created, next));
-                    return Ok(writes);
+                    return Ok(removal.writes);
                 }
             }
-            writes.changes.insert(generation.dropped(created), None);
+            removal.writes.changes.insert(generation.dropped(created), None);
             self.dropped.remove(&created);
         }
-        Ok(writes)
+        Ok(removal.writes)
     }
 
     /// Returns the data version of the bucket to remove now, and the key at which to begin.
@@ -84,10 +122,7 @@ impl Machine {
         let mut stray = None;
         for (next, after) in used {
             if stray.is_none() && start < next {
-                reader.scan(&start, &next, false, &mut |key, _| {
-                    stray = Some(key);
-                    ControlFlow::Break(())
-                })?;
+                stray = first_key(reader, &start, &next, false)?;
             }
             start = after;
         }
@@ -103,10 +138,9 @@ impl Machine {
     /// read for each range.
     pub(super) fn find_leftovers(&mut self, reader: &dyn Read) -> Result<(), StoreError> {
         for (start, end) in self.garbage_ranges(None) {
-            reader.scan(&start, &end, false, &mut |_, _| {
+            if first_key(reader, &start, &end, false)?.is_some() {
                 self.purge.sweep = Some(Vec::new());
-                ControlFlow::Break(())
-            })?;
+            }
         }
         Ok(())
     }
@@ -114,11 +148,8 @@ impl Machine {
     /// Returns the number of an unused generation, into which a snapshot can be written.
     pub(crate) fn free_generation(&self, reader: &dyn Read) -> Result<u32, StoreError> {
         let (start, end) = keys::group_range(self.group);
-        let mut last = self.generation_number();
-        reader.scan(&start, &end, true, &mut |key, _| {
-            last = last.max(keys::generation_of(&key).unwrap_or_default());
-            ControlFlow::Break(())
-        })?;
+        let stored = first_key(reader, &start, &end, true)?.and_then(|key| keys::generation_of(&key));
+        let last = self.generation_number().max(stored.unwrap_or_default());
         last.checked_add(1).ok_or_else(|| StoreError::Failed(format!("group {} has no generation left", self.group)))
     }
 
@@ -138,28 +169,4 @@ impl Machine {
         ranges.push((start, end));
         ranges
     }
-}
-
-/// Removes the keys of a range until the write set has `limit` changes. Returns the key at which to
-/// continue, if any are left.
-fn remove(
-    reader: &dyn Read,
-    start: Vec<u8>,
-    end: &[u8],
-    limit: usize,
-    writes: &mut WriteSet,
-) -> Result<Option<Vec<u8>>, StoreError> {
-    let mut next = None;
-    if start.as_slice() >= end {
-        return Ok(None);
-    }
-    reader.scan(&start, end, false, &mut |key, _| {
-        if writes.changes.len() >= limit {
-            next = Some(key.to_vec());
-            return ControlFlow::Break(());
-        }
-        writes.changes.insert(key, None);
-        ControlFlow::Continue(())
-    })?;
-    Ok(next)
 }

@@ -10,8 +10,10 @@ use crate::machine::buckets::Buckets;
 use crate::machine::deletions::Deletions;
 use crate::machine::keys::{DataPrefix, Generation};
 use crate::machine::keyspace::{KeyCounts, LeaseTimes};
-use crate::machine::record::{Bucket, Lineage, StoredRecord, ValueHeader, ValueRecord, damaged};
+use crate::machine::outlines::{ASCENDING_OUTLINES, KeyOutline, visit_keys};
+use crate::machine::record::{Bucket, Lineage, StoredRecord, ValueRecord, damaged};
 use crate::machine::state::Machine;
+use crate::machine::tallies::Tallies;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::BucketInfo;
@@ -39,6 +41,7 @@ pub(crate) struct Catalog {
     /// The sizes above which the reserves of full buckets begin, by data version.
     reserves: SortedMap<Version, u64>,
     pub(super) key_counts: KeyCounts,
+    pub(super) tallies: Tallies,
     pub(super) walls_ahead_ms: i64,
     /// The sizes of the buckets with a bound, by data version.
     pub(super) sizes: SortedMap<Version, u64>,
@@ -60,6 +63,7 @@ impl Machine {
             buckets: self.buckets.clone(),
             reserves: self.sizes.reserves(),
             key_counts: self.key_counts.clone(),
+            tallies: self.tallies.clone(),
             walls_ahead_ms: self.meta.stamp.walls_ahead_ms,
             sizes: self.sizes.counted(),
             members: self.members.clone(),
@@ -82,6 +86,28 @@ impl Catalog {
         };
         let entries = read_entries(keys, &|key| self.read_entry(reader, bucket, &data, key, clock_ms));
         Failure::split(entries.map(Reply::Entries))
+    }
+
+    /// Like [`Catalog::get_many`], with the lengths of the values in their place.
+    pub(crate) fn outlines(&self, reader: &dyn Read, bucket: &BucketName, keys: &[Key], clock_ms: u64) -> Answer {
+        let data = match self.data_of(bucket) {
+            Ok(data) => data,
+            Err(error) => return Ok(Err(error)),
+        };
+        let clock_ms = clock_ms.max(self.clock_ms);
+        let read = |key: &Key| {
+            let store_key = data.key(key.as_bytes());
+            let Some(record) = reader.get_outline(&store_key)? else { return Ok(None) };
+            let (outline, loaded) =
+                KeyOutline::decode(record.borrowed()).map_err(|error| damaged(&store_key, error))?;
+            if !outline.header.lives_at(self.hidden_ms(bucket)) {
+                return Ok(None);
+            }
+            let entry = outline.entry(key.as_bytes().clone(), loaded, clock_ms);
+            let ttl_ms = self.lease_ttl_ms(reader, bucket, outline.header.lineage, clock_ms)?.or(entry.ttl_ms);
+            Ok(Some(Entry { ttl_ms, ..entry }))
+        };
+        Failure::split(read_entries((keys, None), &read).map(Reply::Entries))
     }
 
     pub(crate) fn list_buckets(&self, reader: &dyn Read, prefix: &str) -> Answer {
@@ -174,9 +200,8 @@ impl Catalog {
             return Ok(None);
         }
         let store_key = self.data_of(name)?.key(key);
-        let Some(bytes) = reader.get(&store_key)? else { return Ok(None) };
-        let lineage = StoredRecord::decode(&store_key, bytes)?.header.lineage;
-        Ok(self.lease_ttl_ms(reader, name, lineage, clock_ms)?)
+        let Some(outline) = KeyOutline::read(reader, &store_key)? else { return Ok(None) };
+        Ok(self.lease_ttl_ms(reader, name, outline.header.lineage, clock_ms)?)
     }
 
     /// Describes a bucket and counts its keys, up to one `share`th of the limits.
@@ -194,30 +219,22 @@ impl Catalog {
         let (start, end) = data.range(&KeyRange::default());
         // Expired keys are read but not counted.
         let (mut read_keys, mut read_bytes) = (0, 0);
-        let (hidden_ms, mut failed) = (self.hidden_ms(name), None);
-        reader.scan_borrowed(&start, &end, false, &mut |key, record| {
-            let (header, value) = match ValueHeader::decode(record) {
-                Ok(record) => record,
-                Err(error) => {
-                    failed = Some(damaged(key, error));
-                    return ControlFlow::Break(());
-                }
-            };
-            let bytes = (key.len() - data.len() + value.len()) as u64;
-            (read_keys, read_bytes) = (read_keys + 1, read_bytes + bytes);
-            if header.lives_at(hidden_ms) {
+        let hidden_ms = self.hidden_ms(name);
+        visit_keys(reader, (&start, &end), ASCENDING_OUTLINES, |key, outline, _| {
+            let key_bytes = (key.len() - data.len()) as u64;
+            read_keys += 1;
+            read_bytes += key_bytes + outline.value_bytes as u64;
+            if outline.header.lives_at(hidden_ms) {
                 info.keys_estimate += 1;
-                info.bytes_estimate += (key.len() - data.len()) as u64 + header.size(value);
+                info.bytes_estimate += key_bytes + outline.size;
             }
-            if read_keys >= keys_max || read_bytes >= bytes_max {
-                return ControlFlow::Break(());
-            }
-            ControlFlow::Continue(())
+            let is_enough = read_keys >= keys_max || read_bytes >= bytes_max;
+            Ok(if is_enough { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         })?;
         if let Some(&bytes) = self.sizes.get(&bucket.data_version()) {
             info.bytes_estimate = bytes;
         }
-        failed.map_or(Ok(info), Err)
+        Ok(info)
     }
 
     fn read_entry(

@@ -409,7 +409,7 @@ impl ValueHeader {
         self.summary(value).map_or(value.len() as u64, |summary| summary.bytes)
     }
 
-    fn summary(self, value: &[u8]) -> Option<Summary> {
+    pub(super) fn summary(self, value: &[u8]) -> Option<Summary> {
         self.is_head.then(|| Summary::of_head(value))?
     }
 }

@@ -5,20 +5,26 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
+use crate::collection::Summary;
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX};
+use crate::machine::keys::{StoreRange, group_range};
+use crate::machine::keyspace::LeaseTimes;
+use crate::machine::outlines::visit_keys;
 use crate::machine::read::Catalog;
-use crate::machine::record::{ValueHeader, damaged};
+use crate::machine::record::ValueHeader;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::typed::Entry;
-use crate::store::{Read, StoreError};
+use crate::operation::typed::{Content, Entry};
+use crate::store::{Detail, Read, StoreError};
 use crate::types::{GroupId, Version};
 
 /// The most entries for which a page has room from the start.
 const ENTRIES_EXPECTED_MAX: usize = 128;
+/// The least that a record adds to its value.
+const HEADER_BYTES: usize = 9;
 
 /// A scan in progress.
 #[derive(Clone, Debug)]
@@ -30,12 +36,24 @@ pub struct Scan {
     /// The length of the prefix that the store has in front of the user's keys.
     prefix_len: usize,
     reverse: bool,
-    keys_only: bool,
+    values: Values,
+    /// The times of leases, if the entries show them as their TTLs.
+    leases: Option<LeaseTimes>,
+    /// The number of records that were read, including those that have expired.
+    stored_keys: u64,
     /// How many more entries to return. None: all.
     wanted: Option<u64>,
     version: Version,
     /// The group's clock at the start of the scan, which decides what has expired.
     clock_ms: u64,
+}
+
+/// What a scan returns in the place of values. For a collection, that is always its summary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Values {
+    Whole,
+    Empty,
+    Lengths,
 }
 
 /// What follows a page.
@@ -81,14 +99,19 @@ impl Page {
         self.entries.push(PageEntry { header, key_bytes: key.len(), value_bytes: value.len() });
     }
 
-    fn into_entries(mut self, clock_ms: u64) -> Vec<Entry> {
+    fn into_entries(mut self, values: Values, clock_ms: u64) -> Vec<Entry> {
         // Each entry keeps the whole buffer.
         if self.bytes.capacity() > 2 * self.bytes.len() {
             self.bytes.shrink_to_fit();
         }
         let mut rest = Bytes::from(self.bytes);
         let entry = |PageEntry { header, key_bytes, value_bytes }| {
-            header.entry(rest.split_to(key_bytes), rest.split_to(value_bytes), clock_ms)
+            let entry = header.entry(rest.split_to(key_bytes), rest.split_to(value_bytes), clock_ms);
+            if values == Values::Lengths && !header.is_head {
+                Entry { content: Content::Length, ..entry }
+            } else {
+                entry
+            }
         };
         self.entries.into_iter().map(entry).collect()
     }
@@ -122,7 +145,28 @@ impl Catalog {
         let wanted = (limit > 0).then_some(limit);
         let version = self.buckets.histories.get(bucket).map_or(self.version, |history| history.version());
         let (group, clock_ms) = (self.group, self.hidden_ms(bucket));
-        Ok(Scan { group, start, end, prefix_len: data.len(), reverse, keys_only, wanted, version, clock_ms })
+        let values = if keys_only { Values::Empty } else { Values::Whole };
+        Ok(Scan {
+            group,
+            start,
+            end,
+            prefix_len: data.len(),
+            reverse,
+            values,
+            leases: None,
+            stored_keys: 0,
+            wanted,
+            version,
+            clock_ms,
+        })
+    }
+
+    /// Starts a scan of all keys of a bucket that loads no values.
+    pub(crate) fn scan_to_count(&self, bucket: &BucketName, with_sizes: bool) -> Result<Scan, Error> {
+        let values = if with_sizes { Values::Lengths } else { Values::Empty };
+        let history = if with_sizes { self.buckets.histories.get(bucket) } else { None };
+        let leases = history.map(|history| LeaseTimes::of(history, self.generation));
+        Ok(Scan { values, leases, ..self.scan(bucket, &KeyRange::default(), 0, false, true)? })
     }
 }
 
@@ -135,6 +179,16 @@ impl Scan {
     /// Returns the group's version at the start of the scan.
     pub fn version(&self) -> Version {
         self.version
+    }
+
+    /// Returns the range of the store that later pages read.
+    pub(crate) fn rest(&self) -> StoreRange {
+        if self.leases.is_some() { group_range(self.group) } else { (self.start.clone(), self.end.clone()) }
+    }
+
+    /// Returns the number of records that were read, including those that have expired.
+    pub(crate) fn stored_keys(&self) -> u64 {
+        self.stored_keys
     }
 
     /// See [`Scan::page`].
@@ -157,36 +211,44 @@ impl Scan {
             return Ok((Vec::new(), ScanEnd::Exhausted));
         }
         let entries_max = self.wanted.unwrap_or(u64::MAX).min(entries_max as u64) as usize;
-        let (mut page, mut cut, mut failed) = (Page::default(), false, None);
-        reader.scan_borrowed(&self.start, &self.end, self.reverse, &mut |store_key, record| {
-            let (header, value) = match ValueHeader::decode(record) {
-                Ok(decoded) => decoded,
-                Err(error) => {
-                    failed = Some(damaged(store_key, error));
-                    return ControlFlow::Break(());
-                }
+        let mut page = Page::default();
+        let mut cut = false;
+        let order = (self.reverse, Detail::values_if(self.values == Values::Whole));
+        visit_keys(reader, (&self.start, &self.end), order, |store_key, outline, loaded| {
+            let header = outline.header;
+            let length = outline.size.to_le_bytes();
+            let key = &store_key[self.prefix_len..];
+            let value = match self.values {
+                Values::Whole => loaded,
+                _ if header.is_head => &loaded[..loaded.len().min(Summary::HEAD_BYTES)],
+                Values::Empty => &[],
+                Values::Lengths => &length,
             };
-            let (key, value) =
-                (&store_key[self.prefix_len..], if self.keys_only && !header.is_head { &[] } else { value });
-            let (lives, size) = (header.lives_at(self.clock_ms), store_key.len() + record.len());
+            let lives = header.lives_at(self.clock_ms);
+            let size = store_key.len() + HEADER_BYTES + loaded.len();
             let bytes = page.bytes.len() + key.len() + value.len();
             let full = lives && (page.entries.len() >= entries_max || bytes > SCAN_PAGE_BYTES_MAX);
             if (full || page.read_bytes + size > SCAN_PAGE_READ_BYTES_MAX) && !page.last.is_empty() {
                 cut = true;
-                return ControlFlow::Break(());
+                return Ok(ControlFlow::Break(()));
             }
             page.read_bytes += size;
+            self.stored_keys += 1;
             if lives {
                 page.push(header, key, value, entries_max);
             }
             store_key.clone_into(&mut page.last);
-            ControlFlow::Continue(())
+            Ok(ControlFlow::Continue(()))
         })?;
-        if let Some(error) = failed {
-            return Err(error);
-        }
         self.advance(&page.last, page.entries.len() as u64);
-        Ok((page.into_entries(clock_ms.max(self.clock_ms)), self.end_of_page(cut)))
+        let clock_ms = clock_ms.max(self.clock_ms);
+        if let Some(leases) = &self.leases {
+            for PageEntry { header, .. } in page.entries.iter_mut().filter(|it| it.header.lineage.deleting_lease() != 0)
+            {
+                header.expiry_ms = Some(clock_ms + leases.ttl_ms(reader, header.lineage.lease, clock_ms)?);
+            }
+        }
+        Ok((page.into_entries(self.values, clock_ms), self.end_of_page(cut)))
     }
 
     fn advance(&mut self, last: &[u8], entries: u64) {

@@ -27,6 +27,7 @@ use crate::machine::quotas::sizes::Sizes;
 use crate::machine::record::{Bucket, Meta, damaged, read_kind};
 use crate::machine::sessions::idempotency::IdempotencyKeys;
 use crate::machine::sessions::{self, Sessions};
+use crate::machine::tallies::Tallies;
 use crate::name::BucketName;
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::shipping::{Position, wall_time_ms};
@@ -70,6 +71,7 @@ pub struct Machine {
     /// when the history ends or skips versions.
     pub(super) watched_histories: SortedMap<BucketName, RecentChanges>,
     pub(super) key_counts: KeyCounts,
+    pub(super) tallies: Tallies,
     /// The record with the names of former keyspaces.
     pub(super) former_names: Option<Bytes>,
     /// A restore applies no further command once this bucket has this version. No replica has one.
@@ -113,6 +115,7 @@ impl Machine {
             ended_histories: 0,
             watched_histories: SortedMap::new(),
             key_counts: KeyCounts::default(),
+            tallies: Tallies::default(),
             former_names: None,
             halt: None,
             pieces: StagedPieces::default(),
@@ -406,6 +409,7 @@ impl Machine {
         self.idempotency = IdempotencyKeys::default();
         self.due = NextExpiries::default();
         self.sizes = Sizes::default();
+        self.tallies = Tallies::default();
         self.schedule = Schedule::default();
         self.watched_histories.clear();
         self.heaps.clear();

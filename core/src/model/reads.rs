@@ -8,6 +8,7 @@ use super::Judge;
 use super::difference::{compare, compare_lists};
 use super::generator::Generator;
 use super::state::{Bucket, ChangeKind, Content, History, Keyspace};
+use crate::collection::Summary;
 use crate::internal::{Entry, Policy, ReadOp, Reply};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::keyspace::{Found, KeyspaceRead, Outcome, Query};
@@ -18,6 +19,11 @@ use crate::types::Version;
 
 fn unexpected(reply: impl Debug) -> String {
     format!("the reply does not fit its read: {reply:?}")
+}
+
+/// Returns what a read without values must know about a key.
+fn outline(entry: &Entry) -> (Bytes, Version, Option<u64>, Option<Summary>, u64) {
+    (entry.key.clone(), entry.version, entry.ttl_ms, entry.collection(), entry.value_bytes())
 }
 
 struct Reads<'a> {
@@ -171,8 +177,16 @@ impl Reads<'_> {
 
         let key = self.generator.key();
         let value = model.get(self.name, key.as_bytes()).unwrap_or_default();
-        let expected = Reply::Entry(value.map(|value| model.entry_for_reads(self.name, key.as_bytes(), &value)));
-        compare("a get", &self.read(ReadOp::get(self.name.clone(), key))?, &expected)
+        let expected = value.map(|value| model.entry_for_reads(self.name, key.as_bytes(), &value));
+        let outlines = ReadOp::Outlines { bucket: self.name.clone(), keys: vec![key.clone()], bytes_max: usize::MAX };
+        let Reply::Entries(found) = self.read(outlines)? else { return Err(unexpected("outlines")) };
+        compare("an outline", &found[0].as_ref().map(outline), &expected.as_ref().map(outline))?;
+        compare("a get", &self.read(ReadOp::get(self.name.clone(), key))?, &Reply::Entry(expected))?;
+
+        let all = model.list(self.name, &KeyRange::default(), None).unwrap_or_default();
+        let counted = self.pages(ReadOp::Count { bucket: self.name.clone(), with_sizes: true })?;
+        let expected = all.iter().map(|(key, value)| outline(&model.entry_for_reads(self.name, key, value)));
+        compare_lists("a counted key", &counted.iter().map(outline).collect::<Vec<_>>(), &expected.collect::<Vec<_>>())
     }
 
     /// drey may end a scan early, if it says that there is more. A query that it ends early names its rest.

@@ -33,6 +33,8 @@ pub enum Content {
     Elements,
     /// A part of a history in an export. It has no key.
     History,
+    /// The length of a user's value, for a read that needs no more. Such an entry never leaves its node.
+    Length,
 }
 
 impl Entry {
@@ -65,6 +67,14 @@ impl Entry {
     /// Returns the size of its key and its value.
     pub fn size(&self) -> usize {
         self.key.len() + self.value.len()
+    }
+
+    /// Returns the size of the user's value, or that of all elements of a collection.
+    pub fn value_bytes(&self) -> u64 {
+        match (self.content, self.value.first_chunk()) {
+            (Content::Length, Some(length)) => u64::from_le_bytes(*length),
+            _ => self.collection().map_or(self.value.len() as u64, |summary| summary.bytes),
+        }
     }
 
     /// Returns the collection at this key, if it is one.

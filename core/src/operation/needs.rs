@@ -286,6 +286,8 @@ impl ReadOp {
         match self {
             ReadOp::Get { bucket, .. }
             | ReadOp::GetMany { bucket, .. }
+            | ReadOp::Outlines { bucket, .. }
+            | ReadOp::Count { bucket, .. }
             | ReadOp::Scan { bucket, .. }
             | ReadOp::DescribeBucket { bucket }
             | ReadOp::GetAt { bucket, .. }
@@ -324,10 +326,13 @@ impl ReadOp {
             | ReadOp::States { .. }
             | ReadOp::KeptReply { .. } => 0,
             ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => 0,
-            ReadOp::GetMany { keys, .. } | ReadOp::GetAt { keys, .. } => keys.len() * MISSING_KEY_BYTES,
+            ReadOp::GetMany { keys, .. } | ReadOp::Outlines { keys, .. } | ReadOp::GetAt { keys, .. } => {
+                keys.len() * MISSING_KEY_BYTES
+            }
             ReadOp::Keyspace { read, .. } if read.is_small() => 0,
             ReadOp::Scan { .. }
             | ReadOp::ScanAt { .. }
+            | ReadOp::Count { .. }
             | ReadOp::ScanNext { .. }
             | ReadOp::KeyHistory { .. }
             | ReadOp::Export { .. }

@@ -35,6 +35,24 @@ pub enum ReadOp {
         /// The maximum size of all keys and values.
         bytes_max: usize,
     },
+    /// Like [`ReadOp::GetMany`], for a caller that needs only [`Entry::value_bytes`] of each value. The replica of
+    /// another node returns the values all the same.
+    Outlines {
+        /// The bucket.
+        bucket: BucketName,
+        /// The keys, at most [`crate::limits::GET_MANY_KEYS_MAX`].
+        keys: Vec<Key>,
+        /// The maximum size of the reply.
+        bytes_max: usize,
+    },
+    /// Counts the keys of a bucket. Returns [`Reply::Buckets`] with their exact number if the replica knows that, and
+    /// otherwise the first [`Reply::Page`] of a scan of all keys.
+    Count {
+        /// The bucket.
+        bucket: BucketName,
+        /// Whether to scan in any case, and to return entries that have their [`Entry::value_bytes`].
+        with_sizes: bool,
+    },
     /// Starts a scan. Returns its first page as [`Reply::Page`].
     Scan {
         /// The bucket.
@@ -223,11 +241,30 @@ impl ReadOp {
         ReadOp::Keyspace { bucket, read: Box::new(read), bytes_max: usize::MAX }
     }
 
+    /// Returns the read of all versions that takes the place of [`ReadOp::Outlines`] or [`ReadOp::Count`] outside of
+    /// its node. Its reply has at least as much.
+    pub(crate) fn substitute(&self) -> Option<ReadOp> {
+        match self {
+            ReadOp::Outlines { bucket, keys, bytes_max } => {
+                Some(ReadOp::GetMany { bucket: bucket.clone(), keys: keys.clone(), bytes_max: *bytes_max })
+            }
+            ReadOp::Count { bucket, with_sizes } => Some(ReadOp::Scan {
+                bucket: bucket.clone(),
+                range: KeyRange::default(),
+                limit: 0,
+                reverse: false,
+                keys_only: !with_sizes,
+            }),
+            _ => None,
+        }
+    }
+
     /// Returns this read with a limit for the size of its reply, if it can have one.
     #[must_use]
     pub fn up_to(mut self, bytes: usize) -> ReadOp {
         if let ReadOp::Get { ref mut bytes_max, .. }
         | ReadOp::GetMany { ref mut bytes_max, .. }
+        | ReadOp::Outlines { ref mut bytes_max, .. }
         | ReadOp::GetAt { ref mut bytes_max, .. }
         | ReadOp::KeyHistory { ref mut bytes_max, .. }
         | ReadOp::Histories { ref mut bytes_max, .. }
@@ -243,6 +280,7 @@ impl ReadOp {
         match self {
             ReadOp::Get { bytes_max, .. }
             | ReadOp::GetMany { bytes_max, .. }
+            | ReadOp::Outlines { bytes_max, .. }
             | ReadOp::GetAt { bytes_max, .. }
             | ReadOp::KeyHistory { bytes_max, .. }
             | ReadOp::Histories { bytes_max, .. }
@@ -264,7 +302,7 @@ impl ReadOp {
     /// Returns about the memory that its list of keys or queries takes.
     pub fn list_bytes(&self) -> usize {
         match self {
-            ReadOp::GetMany { keys, .. } | ReadOp::GetAt { keys, .. } => {
+            ReadOp::GetMany { keys, .. } | ReadOp::Outlines { keys, .. } | ReadOp::GetAt { keys, .. } => {
                 keys.iter().map(|key| size_of::<Key>() + key.as_bytes().len()).sum()
             }
             ReadOp::Keyspace { read, .. } if !read.is_small() => read.encoded_len(),

@@ -31,12 +31,14 @@ fn of_read(read: &ReadOp) -> Vec<KeyRange> {
     let of_key = |key: &Key| KeyRange::of_key(key.as_bytes().clone());
     match read {
         ReadOp::Get { key, .. } | ReadOp::KeyHistory { key, .. } => vec![of_key(key)],
-        ReadOp::GetMany { keys, .. } | ReadOp::GetAt { keys, .. } => keys.iter().map(of_key).collect(),
+        ReadOp::GetMany { keys, .. } | ReadOp::Outlines { keys, .. } | ReadOp::GetAt { keys, .. } => {
+            keys.iter().map(of_key).collect()
+        }
         ReadOp::Scan { range, .. } | ReadOp::ScanAt { range, .. } | ReadOp::Elements { range, .. } => {
             vec![range.clone()]
         }
         ReadOp::Changes { read, .. } | ReadOp::StoredChanges(read) => vec![read.range.clone()],
-        ReadOp::Export { .. } => vec![KeyRange::default()],
+        ReadOp::Export { .. } | ReadOp::Count { .. } => vec![KeyRange::default()],
         ReadOp::Keyspace { read, .. } => of_keyspace_read(read),
         // The first page of a scan names the whole range.
         ReadOp::ScanNext { .. }

@@ -115,7 +115,8 @@ impl Shard {
 
     /// Sends the reads to the leaders that the replicas left to them in this turn.
     pub(super) fn send_reads_to_leaders(&mut self, now: Tick, out: &mut Vec<Output>) {
-        for ReadForLeader { group, read } in mem::take(&mut self.reads_for_leaders) {
+        for ReadForLeader { group, mut read } in mem::take(&mut self.reads_for_leaders) {
+            read.op = read.op.substitute().unwrap_or(read.op);
             // Without a pending request, the read has been answered.
             let Some(pending) = self.requests.get_mut(read.id) else { continue };
             let Some(replica) = self.replicas.get_mut(&group) else { continue };
@@ -267,6 +268,8 @@ fn format_of(read: &ReadOp) -> u16 {
         | ReadOp::StoredChanges(_) => FORMAT_WITH_HISTORY,
         ReadOp::Get { .. }
         | ReadOp::GetMany { .. }
+        | ReadOp::Outlines { .. }
+        | ReadOp::Count { .. }
         | ReadOp::Scan { .. }
         | ReadOp::ScanNext { .. }
         | ReadOp::ScanEnd { .. }

@@ -61,6 +61,12 @@ impl Shard {
         self.replicas.judge_each(reports, |replica, report| replica.judge(report, has_current_members, now_ms))
     }
 
+    /// Returns the size of the log entries that the replicas keep in memory.
+    #[doc(hidden)]
+    pub fn log_memory_bytes(&self) -> u64 {
+        self.replicas.values().map(|replica| replica.raft.bytes_behind(LogIndex(0))).sum()
+    }
+
     /// The groups whose leader this shard knows.
     pub fn led_groups(&self) -> impl Iterator<Item = GroupId> {
         self.replicas.iter().filter(|(_, replica)| replica.known_leader().is_some()).map(|(group, _)| *group)

@@ -1,7 +1,7 @@
 //! The memory that a shard has for recent changes, which watchers read.
 //!
 //! One write can change more than all of it. A watcher that is between two reads would then miss that
-//! write. So the last large write of a watched group stays for a few seconds, in addition.
+//! write. So the last two large writes of watched groups stay for a few seconds, in addition.
 
 use std::collections::BTreeSet;
 
@@ -20,17 +20,17 @@ pub(super) struct ChangesBudget {
     bytes_max: usize,
     /// The present period of maintenance, and the one before.
     periods: [Period; 2],
-    /// For how many further periods the last large write stays.
+    /// For how many further periods the last large writes stay.
     kept_periods: u32,
-    /// The group and the size of that write.
-    last_large: (GroupId, usize),
+    /// The group and the size of each of these writes, the latest first.
+    last_large: [(GroupId, usize); 2],
 }
 
 #[derive(Default)]
 struct Period {
     /// The groups whose changes were read.
     read: BTreeSet<GroupId>,
-    /// The size of the largest write that needs room.
+    /// The size of the writes that need room.
     extra_bytes: usize,
 }
 
@@ -60,8 +60,9 @@ impl ChangesBudget {
     /// Notes the size of the changes that a job has added to a watched group.
     pub(super) fn make_room_for(&mut self, group: GroupId, bytes: usize) {
         if bytes > LARGE_BYTES_MIN.max(self.bytes_max / 2) {
-            self.periods[0].extra_bytes = self.periods[0].extra_bytes.max(bytes);
-            self.last_large = (group, bytes);
+            let before = if self.extra_bytes() > 0 { self.last_large[0] } else { Default::default() };
+            self.periods[0].extra_bytes = self.periods[0].extra_bytes.max(bytes + before.1);
+            self.last_large = [(group, bytes), before];
         }
     }
 
@@ -77,16 +78,16 @@ impl ChangesBudget {
         self.periods[0].extra_bytes.max(self.periods[1].extra_bytes)
     }
 
-    /// Forgets the oldest changes of the groups that have most of them, if there are too many. The last large write
-    /// does not count for its group, or it would be the first to go.
+    /// Forgets the oldest changes of the groups that have most of them, if there are too many. The last large writes
+    /// do not count for their groups, or they would be the first to go.
     pub(super) fn shrink(&self, machines: &mut SortedMap<GroupId, Machine>) {
         let all = machines.values_mut().flat_map(Machine::all_recent_changes);
         let bytes: usize = all.map(|recent| recent.bytes()).sum();
         let mut excess = bytes.saturating_sub(self.bytes_max + self.extra_bytes());
-        let (large_group, large_bytes) = self.last_large;
         while excess > 0 {
             let all = machines.iter_mut().flat_map(|(group, machine)| {
-                let mut spared = if *group == large_group { large_bytes.min(self.extra_bytes()) } else { 0 };
+                let large = self.last_large.iter().filter(|(written, _)| written == group);
+                let mut spared = large.map(|(_, bytes)| bytes).sum::<usize>().min(self.extra_bytes());
                 machine.all_recent_changes().map(move |recent| (recent, std::mem::take(&mut spared)))
             });
             let largest = all.max_by_key(|(recent, spared)| recent.bytes().saturating_sub(*spared));

@@ -15,9 +15,10 @@ use crate::machine::{Catalog, Writable};
 use crate::mutation::ExtraMutation;
 use crate::storage_jobs::job::{StorageDone, StorageJob};
 use crate::storage_jobs::progress::Progress;
+use crate::storage_jobs::view::SharedView;
 use crate::storage_jobs::watches::Before;
 use crate::storage_jobs::{Committed, StorageWorker};
-use crate::store::{Read, Store, StoreError, Visit, WriteSet};
+use crate::store::{Outline, Pinned, Read, Store, StoreError, Visit, VisitOutline, WriteSet};
 use crate::types::GroupId;
 
 /// Why a job has given up the worker's lock.
@@ -141,7 +142,7 @@ impl<S: Store> Writable for Routed<SharedStore<'_, S>> {
 
 impl PausedGroup {
     /// Returns a view of the store in which this group has its former state.
-    pub(super) fn beside(&self, others: Box<dyn Read + Send + Sync>) -> Box<dyn Read + Send + Sync> {
+    pub(super) fn beside(&self, others: Box<dyn SharedView>) -> Box<dyn SharedView> {
         Box::new(Routed(SplitView { range: group_range(self.catalog.group), paused: Arc::clone(&self.store), others }))
     }
 }
@@ -150,7 +151,7 @@ impl PausedGroup {
 struct SplitView {
     range: StoreRange,
     paused: Arc<dyn Read + Send + Sync>,
-    others: Box<dyn Read + Send + Sync>,
+    others: Box<dyn SharedView>,
 }
 
 impl Route for SplitView {
@@ -158,11 +159,20 @@ impl Route for SplitView {
         let is_paused = (&self.range.0[..]..&self.range.1[..]).contains(&key);
         Ok(if is_paused && !ExtraMutation::ViewShowsLongJob.is_on() { &*self.paused } else { &*self.others })
     }
+
+    fn pinned(&self) -> Pinned {
+        Pinned { bytes: self.paused.pinned().bytes + self.others.pinned().bytes, churn_bytes: None }
+    }
 }
 
 /// Selects the view that has a key.
 trait Route {
     fn of(&self, key: &[u8]) -> Result<&dyn Read, StoreError>;
+
+    /// See [`Read::pinned`].
+    fn pinned(&self) -> Pinned {
+        Pinned::default()
+    }
 }
 
 struct Routed<R>(R);
@@ -188,6 +198,24 @@ impl<R: Route> Read for Routed<R> {
 
     fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
         self.0.of(start)?.scan_borrowed(start, end, reverse, visit)
+    }
+
+    fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
+        self.0.of(key)?.get_outline(key)
+    }
+
+    fn scan_outlines(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        self.0.of(start)?.scan_outlines(start, end, reverse, visit)
+    }
+
+    fn pinned(&self) -> Pinned {
+        self.0.pinned()
     }
 
     fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {

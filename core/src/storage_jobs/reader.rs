@@ -20,7 +20,7 @@ use crate::operation::typed::{ReadOp, Reply};
 use crate::storage_jobs::StateView;
 use crate::storage_jobs::job::{StorageDone, TicketedRead};
 use crate::storage_jobs::scans::{Cursor, Position, ReadPage, Scans};
-use crate::store::{Read, StoreError, Visit};
+use crate::store::{Outline, Read, StoreError, Visit, VisitOutline};
 use crate::types::{GroupId, Ticket, ViewId};
 
 /// The most keys of a read that [`Reader::begin`] looks up. More would hold up the shard.
@@ -77,6 +77,20 @@ impl Reader {
     /// `epoch` is the log's, which is another one after each start.
     pub(super) fn new(epoch: u32) -> Reader {
         Reader { scans: Scans::new(epoch) }
+    }
+
+    /// Limits the memory that the views of scans keep from being freed. Beyond it, new scans are refused.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_pinned_bytes_max(mut self, bytes: usize) -> Reader {
+        self.scans.pinned_bytes_max = bytes;
+        self
+    }
+
+    /// Returns the memory that the views of scans keep from being freed.
+    #[doc(hidden)]
+    pub fn pinned_bytes(&self) -> usize {
+        self.scans.pinned_bytes(None)
     }
 
     /// Starts the reads of a [`StorageJob::Read`](super::job::StorageJob::Read), of which none may
@@ -202,6 +216,13 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
         ReadOp::Scan { bucket, range, limit, reverse, keys_only } => {
             Position::Keys(Arc::clone(view), catalog.scan(bucket, range, *limit, *reverse, *keys_only)?)
         }
+        ReadOp::Count { bucket, with_sizes } => {
+            if !with_sizes && let Some(info) = catalog.known_count(&*view.store, bucket)? {
+                return Ok(Outcome::Answer(Ok(Reply::Buckets(vec![info]))));
+            }
+            let tallied = (!with_sizes).then(|| bucket.clone());
+            Position::Count(Arc::clone(view), catalog.scan_to_count(bucket, *with_sizes)?, tallied)
+        }
         ReadOp::ScanAt { bucket, range, limit, reverse, keys_only, at } => {
             Position::Past(PastScan::new(bucket, range.clone(), *limit, *reverse, *keys_only, *at).into())
         }
@@ -220,7 +241,7 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
         }
         _ => return Ok(Outcome::Answer(answer_within_limit(catalog, &*view.store, read, clock_ms)?)),
     };
-    Cursor { group, position }.page(view, clock_ms).map(Outcome::FirstPage)
+    Ok(Outcome::FirstPage(Cursor { group, position }.page(view, clock_ms)?.with_narrow_view()))
 }
 
 fn is_small(read: &ReadOp) -> bool {
@@ -228,7 +249,7 @@ fn is_small(read: &ReadOp) -> bool {
         ReadOp::Keyspace { read, .. } => read.is_small(),
         ReadOp::Get { .. } | ReadOp::Members | ReadOp::States { .. } | ReadOp::KeptReply { .. } => true,
         ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => true,
-        ReadOp::GetMany { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
+        ReadOp::GetMany { keys, .. } | ReadOp::Outlines { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
         _ => false,
     }
 }
@@ -246,6 +267,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
     let answer = match read {
         ReadOp::Get { bucket, key, .. } => catalog.get(store, bucket, key, clock_ms)?,
         ReadOp::GetMany { bucket, keys, .. } => catalog.get_many(store, bucket, (keys, read.bytes_max()), clock_ms)?,
+        ReadOp::Outlines { bucket, keys, .. } => catalog.outlines(store, bucket, keys, clock_ms)?,
         ReadOp::ListBuckets { prefix } => catalog.list_buckets(store, prefix)?,
         ReadOp::DescribeBucket { bucket } => catalog.describe_bucket(store, bucket)?,
         ReadOp::Functions { bucket } => Failure::split(catalog.functions(store, bucket).map(Reply::Entry))?,
@@ -273,6 +295,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         ReadOp::Keyspace { bucket, read, .. } => Failure::split(catalog.read_keyspace(store, bucket, read, clock_ms))?,
         ReadOp::Scan { .. }
         | ReadOp::ScanAt { .. }
+        | ReadOp::Count { .. }
         | ReadOp::Export { .. }
         | ReadOp::Elements { .. }
         | ReadOp::ScanNext { .. }
@@ -310,6 +333,20 @@ impl Read for WithinLimit<'_> {
 
     fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
         self.store.scan_borrowed(start, end, reverse, visit)
+    }
+
+    fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
+        self.store.get_outline(key)
+    }
+
+    fn scan_outlines(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        self.store.scan_outlines(start, end, reverse, visit)
     }
 }
 

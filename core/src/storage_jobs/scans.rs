@@ -1,5 +1,5 @@
 //! The scans that have more than one page. Each keeps the view of its first page. Their number is
-//! limited, and idle ones are closed. The scan of a bucket with history only keeps its position.
+//! limited, and so is the memory that these views keep. Idle ones are closed. The scan of a bucket with history only keeps its position.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -8,14 +8,22 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::limits::{HISTORY_SCANS_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
+use crate::machine::keys::group_range;
 use crate::machine::{ElementScan, Export, Failure, PastScan, Scan, ScanEnd};
+use crate::name::BucketName;
 use crate::operation::typed::{Page, Reply};
 use crate::sorted::SortedMap;
 use crate::storage_jobs::StateView;
+use crate::store::Pinned;
 use crate::types::{GroupId, ViewId};
 
 /// How many closed views are remembered, to tell their readers at which key to resume.
 const CLOSED_MAX: usize = VIEWS_MAX;
+/// A view that keeps at most this fraction of the memory for views is always admitted. So the scans of a busy bucket
+/// cannot hold up those of quiet ones.
+const LIGHT_VIEWS_PER_LIMIT: usize = 2 * VIEWS_MAX;
+/// A view that keeps more gives way to a new one if it has been idle for so long.
+const HEAVY_VIEW_IDLE_MS_MAX: u64 = 5_000;
 
 /// The position of a scan.
 #[derive(Clone)]
@@ -27,6 +35,8 @@ pub(super) struct Cursor {
 #[derive(Clone)]
 pub(super) enum Position {
     Keys(Arc<StateView>, Scan),
+    /// A scan of all keys, and the bucket that keeps their number as its tally.
+    Count(Arc<StateView>, Scan, Option<BucketName>),
     Export(Arc<StateView>, Box<Export>),
     Elements(Arc<StateView>, Box<ElementScan>),
     Past(Box<PastScan>),
@@ -38,12 +48,35 @@ pub(super) struct ReadPage {
     rest: Option<Cursor>,
 }
 
+impl ReadPage {
+    /// Lets the rest of the scan keep only the memory that it will read.
+    pub(super) fn with_narrow_view(mut self) -> ReadPage {
+        let Some(Cursor { group, position }) = &mut self.rest else { return self };
+        let (view, range) = match position {
+            Position::Keys(view, scan) | Position::Count(view, scan, _) => (view, scan.rest()),
+            Position::Export(view, _) | Position::Elements(view, _) => (view, group_range(*group)),
+            Position::Past(_) => return self,
+        };
+        if let Some(narrow) = view.narrowed(*group, &range) {
+            *view = Arc::new(narrow);
+        }
+        self
+    }
+}
+
 impl Cursor {
     /// Reads from its own view, or from `latest` if it needs none.
     pub(super) fn page(mut self, latest: &StateView, clock_ms: u64) -> Result<ReadPage, Failure> {
         let group = self.group;
         let ((entries, end), version) = match &mut self.position {
             Position::Keys(view, scan) => (scan.next_page(&*view.store, clock_ms)?, scan.version()),
+            Position::Count(view, scan, tallied) => {
+                let (entries, end) = scan.next_page(&*view.store, clock_ms)?;
+                if let (Some(bucket), ScanEnd::Exhausted) = (tallied, end) {
+                    view.catalog(group)?.note_count(bucket, scan.stored_keys());
+                }
+                ((entries, end), scan.version())
+            }
             Position::Export(view, export) => {
                 (export.page(view.catalog(group)?, &*view.store, clock_ms)?, export.version())
             }
@@ -56,11 +89,16 @@ impl Cursor {
         Ok(ReadPage { page, rest: (end == ScanEnd::More).then_some(self) })
     }
 
-    fn into_view(self) -> Option<Arc<StateView>> {
-        match self.position {
-            Position::Keys(view, _) | Position::Export(view, _) | Position::Elements(view, _) => Some(view),
+    fn view(&self) -> Option<&Arc<StateView>> {
+        match &self.position {
+            Position::Keys(view, _) | Position::Count(view, ..) => Some(view),
+            Position::Export(view, _) | Position::Elements(view, _) => Some(view),
             Position::Past(_) => None,
         }
+    }
+
+    fn pinned(&self) -> Pinned {
+        self.view().map(|view| view.store.pinned()).unwrap_or_default()
     }
 }
 
@@ -83,6 +121,7 @@ pub(super) struct Scans {
     unused_views: Vec<Arc<StateView>>,
     last_id: u64,
     refused: u64,
+    pub(super) pinned_bytes_max: usize,
 }
 
 impl Scans {
@@ -97,6 +136,7 @@ impl Scans {
             unused_views: Vec::new(),
             last_id,
             refused: 0,
+            pinned_bytes_max: usize::MAX,
         }
     }
 
@@ -114,11 +154,40 @@ impl Scans {
                 "{VIEWS_MAX} scans are in progress, the maximum: try again when one has ended"
             )));
         }
+        if !self.make_room_for(cursor.pinned(), now_ms) {
+            self.refused += 1;
+            self.unused_views.extend(cursor.view().cloned());
+            return Err(Error::Overloaded(format!(
+                "the scans in progress keep {} bytes of recent writes in memory, the maximum: try again when one has \
+                 ended (the node's --memory)",
+                self.pinned_bytes_max
+            )));
+        }
         self.last_id += 1;
         let id = ViewId::here(self.last_id | if is_of_history { ViewId::OF_HISTORY } else { 0 });
         page.next = Some(id);
         self.table(id).insert(id, OpenScan { cursor, used_ms: now_ms, last_key: last_key(&page).unwrap_or_default() });
         Ok(Reply::Page(page))
+    }
+
+    /// Returns the memory that the open views keep, together with a new one.
+    pub(super) fn pinned_bytes(&self, new: Option<Pinned>) -> usize {
+        Pinned::total_bytes(self.open.values().map(|open| open.cursor.pinned()).chain(new).collect())
+    }
+
+    /// Returns whether a new view may stay open. Closes idle ones to make room for it.
+    fn make_room_for(&mut self, new: Pinned, now_ms: u64) -> bool {
+        let light_bytes_max = self.pinned_bytes_max / LIGHT_VIEWS_PER_LIMIT;
+        let is_heavy = |open: &OpenScan| open.cursor.pinned().bytes > light_bytes_max;
+        while new.bytes > light_bytes_max && self.pinned_bytes(Some(new)) > self.pinned_bytes_max {
+            let heavy = self.open.iter().filter(|(_, open)| is_heavy(open));
+            match heavy.map(|(id, open)| (open.used_ms, *id)).min() {
+                None => break,
+                Some((used_ms, _)) if now_ms.saturating_sub(used_ms) < HEAVY_VIEW_IDLE_MS_MAX => return false,
+                Some((_, id)) => self.close(|other, _| other == id),
+            }
+        }
+        true
     }
 
     /// Returns the position of a scan's next page.
@@ -157,7 +226,7 @@ impl Scans {
     /// Closes a view. It is no error if the view is closed already.
     pub(super) fn end(&mut self, id: ViewId) {
         let ended = self.table(id).remove(&id);
-        self.unused_views.extend(ended.and_then(|open| open.cursor.into_view()));
+        self.unused_views.extend(ended.and_then(|open| open.cursor.view().cloned()));
     }
 
     fn table(&mut self, id: ViewId) -> &mut SortedMap<ViewId, OpenScan> {
@@ -194,7 +263,7 @@ impl Scans {
                 self.closed.pop_front();
             }
             self.closed.push_back((id, open.last_key));
-            self.unused_views.extend(open.cursor.into_view());
+            self.unused_views.extend(open.cursor.view().cloned());
         }
     }
 

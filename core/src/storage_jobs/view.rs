@@ -6,11 +6,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
+use crate::machine::keys::StoreRange;
 use crate::machine::{Catalog, Machine};
 use crate::mutation::{Mutation, is_on};
 use crate::storage_jobs::StorageWorker;
 use crate::storage_jobs::job::StorageDone;
-use crate::store::{Read, Store, StoreError};
+use crate::store::{Detail, Outline, Read, Store, StoreError, VisitOutline};
 use crate::types::{GroupId, LogIndex};
 
 /// The state of a shard's groups between two jobs. Later jobs do not change it, and any number of
@@ -18,10 +19,30 @@ use crate::types::{GroupId, LogIndex};
 pub struct StateView {
     /// In the order of groups.
     groups: Vec<Catalog>,
-    pub(crate) store: Box<dyn Read + Send + Sync>,
+    pub(crate) store: Box<dyn SharedView>,
+}
+
+/// The view of an engine, for any thread.
+pub(crate) trait SharedView: Read + Send + Sync {
+    /// See [`Read::narrowed`].
+    fn narrowed_and_boxed(&self, range: &StoreRange) -> Option<Box<dyn SharedView>>;
+}
+
+impl<V: Read + Send + Sync + 'static> SharedView for V {
+    fn narrowed_and_boxed(&self, (start, end): &StoreRange) -> Option<Box<dyn SharedView>> {
+        Some(Box::new(self.narrowed(start, end)?))
+    }
 }
 
 impl StateView {
+    /// Returns a view for one range of a group that keeps less memory, if the engine can make one.
+    pub(super) fn narrowed(&self, group: GroupId, range: &StoreRange) -> Option<StateView> {
+        Some(StateView {
+            groups: vec![self.catalog(group).ok()?.clone()],
+            store: self.store.narrowed_and_boxed(range)?,
+        })
+    }
+
     /// Returns the index of the last entry of a group that the view has.
     pub fn applied(&self, group: GroupId) -> Option<LogIndex> {
         self.catalog(group).ok().map(|catalog| catalog.applied)
@@ -30,11 +51,26 @@ impl StateView {
     /// Returns the keys of the store that the commands of an entry will probably read, and that are
     /// not in memory.
     pub fn keys_to_fetch(&self, group: GroupId, commands: Bytes) -> Vec<Bytes> {
-        let mut keys = self.catalog(group).map(|catalog| catalog.keys_read_by(commands)).unwrap_or_default();
-        keys.sort_unstable();
-        keys.dedup();
-        keys.retain(|key| !self.store.is_in_memory(key));
-        keys
+        self.reads_to_fetch(group, commands).into_iter().map(|(key, _)| key).collect()
+    }
+
+    /// Like [`Self::keys_to_fetch`], with how much of each record the commands need.
+    #[doc(hidden)]
+    pub fn reads_to_fetch(&self, group: GroupId, commands: Bytes) -> Vec<(Bytes, Detail)> {
+        let mut reads = self.catalog(group).map(|catalog| catalog.keys_read_by(commands)).unwrap_or_default();
+        reads.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        reads.dedup_by(|(one, _), (other, _)| one == other);
+        reads.retain(|(key, _)| !self.store.is_in_memory(key));
+        reads
+    }
+
+    /// Performs one of these reads, and returns how many bytes it has loaded.
+    #[doc(hidden)]
+    pub fn fetch_in(&self, key: &[u8], detail: Detail) -> Result<usize, StoreError> {
+        match detail {
+            Detail::Values => self.fetch_and_measure(key),
+            Detail::Outlines => Ok(self.store.get_outline(key)?.map_or(0, |outline| outline.start.len())),
+        }
     }
 
     /// Reads one of these keys, so that the engine has it in memory.
@@ -83,7 +119,7 @@ impl<S: Store> StorageWorker<S> {
         self.view_of(Box::new(Exclusive(Mutex::new(self.store.view()))))
     }
 
-    fn view_of(&self, store: Box<dyn Read + Send + Sync>) -> StateView {
+    fn view_of(&self, store: Box<dyn SharedView>) -> StateView {
         let mut groups: Vec<Catalog> = self.machines.values().map(Machine::catalog).collect();
         let Some(paused) = &self.paused else { return StateView { groups, store } };
         groups.insert(groups.partition_point(|other| other.group < paused.catalog.group), paused.catalog.clone());
@@ -113,5 +149,19 @@ impl<V: Read> Read for Exclusive<V> {
         visit: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
     ) -> Result<(), StoreError> {
         self.lock().scan(start, end, reverse, visit)
+    }
+
+    fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
+        self.lock().get_outline(key)
+    }
+
+    fn scan_outlines(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        self.lock().scan_outlines(start, end, reverse, visit)
     }
 }

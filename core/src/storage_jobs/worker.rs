@@ -29,7 +29,7 @@ use crate::storage_jobs::staging::{Refused, Staging};
 use crate::storage_jobs::waiting::Watches;
 use crate::storage_jobs::watches::Before;
 use crate::storage_jobs::{Committed, Origin, Reader, SnapshotMeta, Staged};
-use crate::store::{Store, StoreError, WriteSet};
+use crate::store::{Store, StoreError, StoreMemory, WriteSet};
 use crate::types::{GroupId, LogIndex, Ticket};
 
 /// The approximate number of bytes that one job counts. Other jobs wait meanwhile.
@@ -130,6 +130,13 @@ impl<S: Store> StorageWorker<S> {
             worker.tell_format();
             worker.store.maintain()
         })
+    }
+
+    /// Returns the memory of the store, and that of the changes which are kept for watchers.
+    #[doc(hidden)]
+    pub fn memory(&mut self) -> (StoreMemory, usize) {
+        let changes = self.machines.values_mut().flat_map(Machine::all_recent_changes);
+        (self.store.memory(), changes.map(|recent| recent.bytes()).sum())
     }
 
     /// Tells the store the format of the cluster, if this shard has the system group.

@@ -13,9 +13,12 @@ use thiserror::Error;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
 mod memory;
+pub(crate) mod outline;
 mod overlay;
 
 pub use memory::{MemoryStore, MemoryView};
+pub(crate) use outline::{Detail, Outline, Pinned, StoreMemory, VisitOutline};
+pub(crate) use overlay::scan_outlines_with_changes;
 pub use overlay::{scan_borrowed_with_changes, scan_with_changes};
 
 /// A failure of the storage engine. It is never retried: the shard stops.
@@ -76,6 +79,40 @@ pub trait Read {
     /// Like [`Read::scan`], for a visitor that keeps nothing. An engine need not copy the pairs.
     fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
         self.scan(start, end, reverse, &mut |key, value| visit(&key, &value))
+    }
+
+    /// Like [`Read::get`], for a caller that needs only the header and the length of the value.
+    #[doc(hidden)]
+    fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
+        Ok(self.get(key)?.map(Outline::whole))
+    }
+
+    /// Like [`Read::scan_borrowed`], for a visitor that needs only the headers and the lengths of the values.
+    #[doc(hidden)]
+    fn scan_outlines(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        self.scan_borrowed(start, end, reverse, &mut |key, value| visit(key, Outline::whole(value)))
+    }
+
+    /// Returns the memory that this view keeps from being freed.
+    #[doc(hidden)]
+    fn pinned(&self) -> Pinned {
+        Pinned::default()
+    }
+
+    /// Returns a view that keeps only the memory for the keys in `[start, end)`, if that is cheap to make. No other key
+    /// may be read from it.
+    #[doc(hidden)]
+    fn narrowed(&self, _start: &[u8], _end: &[u8]) -> Option<Self>
+    where
+        Self: Sized,
+    {
+        None
     }
 
     /// Returns the result of [`Read::get`], if the engine has it in its own memory. Never waits for
@@ -146,6 +183,12 @@ pub trait Store: Read + Send + 'static {
     /// write files that programs for earlier formats cannot read. Its owner repeats this every few seconds.
     #[doc(hidden)]
     fn note_format(&mut self, _format: u16) {}
+
+    /// Returns the memory that the engine takes, as far as it knows.
+    #[doc(hidden)]
+    fn memory(&self) -> StoreMemory {
+        StoreMemory::default()
+    }
 
     /// Lets the engine do work that is due by time. Its owner calls this every few seconds.
     fn maintain(&mut self) -> Result<(), StoreError> {

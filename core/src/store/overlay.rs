@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::{Read, StoreError, Visit};
+use super::{Detail, Outline, Read, StoreError, Visit, VisitOutline};
 
 /// Like [`Read::scan`], but as if `changes` had been written to `below`. They must be within the
 /// range, in the order of the scan. A change without a value removes its key.
@@ -52,6 +52,29 @@ pub fn scan_borrowed_with_changes<'a>(
     })?;
     if flow.is_continue() {
         let _ = visit_changes(&mut changes, None, reverse, |key, value| visit(key, value));
+    }
+    Ok(())
+}
+
+/// Like [`scan_with_changes`], for [`Read::scan_outlines`].
+pub(crate) fn scan_outlines_with_changes<'a>(
+    below: &dyn Read,
+    changes: impl Iterator<Item = (&'a [u8], &'a Option<Bytes>)>,
+    range: (&[u8], &[u8]),
+    reverse: bool,
+    visit: VisitOutline<'_>,
+) -> Result<(), StoreError> {
+    let mut changes = changes.peekable();
+    let mut flow = ControlFlow::Continue(());
+    Detail::Outlines.scan(below, range, reverse, &mut |key, outline| {
+        flow = match visit_changes(&mut changes, Some(key), reverse, |key, value| visit(key, Outline::whole(value))) {
+            ControlFlow::Continue(Stored::Stays) => visit(key, outline),
+            flow => flow.map_continue(drop),
+        };
+        flow
+    })?;
+    if flow.is_continue() {
+        let _ = visit_changes(&mut changes, None, reverse, |key, value| visit(key, Outline::whole(value)));
     }
     Ok(())
 }

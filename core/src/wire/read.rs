@@ -61,6 +61,8 @@ pub(crate) fn can_carry(op: &ReadOp) -> bool {
         ReadOp::ListBuckets { prefix } => prefix.len() < READ_BYTES_MAX,
         // Every node has the changes itself.
         ReadOp::Changes { .. } | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => false,
+        // Their substitutes travel in their place.
+        ReadOp::Outlines { .. } | ReadOp::Count { .. } => false,
         // Only a decoder knows all its limits, such as the depth of a transaction.
         op => ExtendedRead::split(op).is_none_or(|(_, read)| {
             read.encoded_len() < READ_BYTES_MAX - 260 && ExtendedRead::from_bytes(read.to_bytes()).is_ok()
@@ -143,7 +145,11 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
             bucket.put(out);
             read.put(out);
         }
-        ReadOp::Changes { .. } | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => {
+        ReadOp::Changes { .. }
+        | ReadOp::ChangesEnd
+        | ReadOp::StoredChanges(_)
+        | ReadOp::Outlines { .. }
+        | ReadOp::Count { .. } => {
             unreachable!("`can_carry` excludes them")
         }
     }

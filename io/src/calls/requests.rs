@@ -110,6 +110,7 @@ requests! { Write:
 requests! { ReadOp:
     Get { bucket: BucketName, key: Key; bytes_max } -> Option<Entry>;
     GetMany { bucket: BucketName, keys: Vec<Key>; bytes_max } -> Vec<Option<Entry>>;
+    Outlines { bucket: BucketName, keys: Vec<Key>; bytes_max } -> Vec<Option<Entry>>;
     GetAt { bucket: BucketName, keys: Vec<Key>, at: Moment; bytes_max } -> EntriesAtReply;
     Scan { bucket: BucketName, range: KeyRange, limit: u64, reverse: bool, keys_only: bool } -> Page;
     KeyHistory { bucket: BucketName, key: Key, before: Option<Version>, limit: u64; bytes_max }

@@ -1,5 +1,6 @@
-//! The memory budget of a node, and how it is divided. [`system`] finds the default.
+//! The memory budget of a node, and how it is divided. [`system`] finds the default, and [`in_use`] has what the parts take.
 
+pub(crate) mod in_use;
 mod system;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -181,6 +182,11 @@ impl MemoryPlan {
 
     /// Returns each shard's part for the entries that are not applied yet.
     pub(crate) fn backlog_bytes(self, shards: u32) -> usize {
+        to_usize(self.budget / 16 / u64::from(shards))
+    }
+
+    /// Returns each shard's part for the write buffers that the views of scans keep.
+    pub(crate) fn scan_view_bytes(self, shards: u32) -> usize {
         to_usize(self.budget / 16 / u64::from(shards))
     }
 

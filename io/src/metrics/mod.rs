@@ -76,6 +76,7 @@ pub struct ExecutorMetrics {
     round_trips: Mutex<SortedMap<NodeId, Arc<Histogram>>>,
     snapshots: Snapshots<Counter>,
     pub(crate) copies: crate::shard::copies::PublishedCopies,
+    pub(crate) memory: crate::memory::in_use::ShardMemory,
     /// Watches of clients.
     watches: Watches<Counter>,
     /// How often this node found replicas that differ, as their leader.

@@ -74,6 +74,13 @@ fn process() -> Process {
     }
 }
 
+/// Returns the resident memory that holds files, which is mostly the program's code. Only Linux tells it.
+pub(crate) fn mapped_file_bytes() -> usize {
+    let pages = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let shared_pages = pages.split_whitespace().nth(2).and_then(|pages| pages.parse::<usize>().ok());
+    shared_pages.unwrap_or(0) * rustix::param::page_size()
+}
+
 /// Returns when the process started, as time since 1970.
 #[cfg(target_os = "linux")]
 pub(crate) fn process_started() -> Duration {

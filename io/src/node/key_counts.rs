@@ -1,18 +1,21 @@
 //! Recent counts of the keys of large buckets.
 //!
-//! A put does not read whether its key is new, so only a scan can count. A node scans when somebody asks,
-//! and then reuses the result for fifty times as long as the scan took.
+//! A put does not read whether its key is new, so only a scan can count. It reads no values. A node scans when
+//! somebody asks, and then reuses the result for fifty times as long as the scan took.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use drey_core::internal::sorted::SortedMap;
+use drey_core::internal::{Operation, Page, ReadOp};
 use drey_core::name::BucketName;
-use drey_core::operation::BucketInfo;
+use drey_core::operation::{BucketInfo, ReadMode};
+use drey_core::placement::group_of;
 use drey_core::{Error, Version};
 use futures_lite::future;
 
-use crate::embedded::Scan;
+use crate::calls::Ask;
+use crate::calls::requests::FromReply;
 use crate::node::handle::NodeHandle;
 use crate::runtime;
 use crate::threads::mailbox;
@@ -77,19 +80,26 @@ impl Drop for Turn {
 impl Turn {
     async fn count(self) -> Result<KeyCount, Error> {
         let (began, mut count) = (Instant::now(), KeyCount::default());
-        let mut entries = self.node.bucket(self.bucket.0.as_bytes().clone()).scan(Scan::all());
-        while let Some(page) = entries.next_page().await? {
-            if began.elapsed() > SCAN_TIME_MAX {
-                count.is_lower_bound = true;
-                break;
-            }
-            for entry in page {
-                let value_bytes = entry.collection().map_or(entry.value.len() as u64, |summary| summary.bytes);
+        let group = group_of(&self.bucket.0, self.node.groups());
+        let ask = |mode, read| Ask::request(&self.node, Operation::Read(group, mode, read));
+        let mut reply =
+            ask(ReadMode::Linearizable, ReadOp::Count { bucket: self.bucket.0.clone(), with_sizes: true }).await?;
+        loop {
+            let page = Page::from_reply(reply)?;
+            for entry in page.entries {
                 count.keys += 1;
-                count.bytes += entry.key.len() as u64 + value_bytes;
+                count.bytes += entry.key.len() as u64 + entry.value_bytes();
                 count.expiring += u64::from(entry.ttl_ms.is_some());
                 count.ttl_sum_ms += u128::from(entry.ttl_ms.unwrap_or_default());
             }
+            let Some(view) = page.next else { break };
+            if began.elapsed() > SCAN_TIME_MAX {
+                count.is_lower_bound = true;
+                // If this fails, the view expires.
+                _ = ask(ReadMode::Local, ReadOp::ScanEnd { view }).await;
+                break;
+            }
+            reply = ask(ReadMode::Local, ReadOp::ScanNext { view }).await?;
         }
         let (took, now) = (began.elapsed(), Instant::now());
         let is_cheap = count.keys < REUSED_KEYS_MIN && took < QUICK_MAX;

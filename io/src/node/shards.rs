@@ -96,6 +96,7 @@ pub(super) fn prepare(
             pool: Arc::clone(&pool),
             metrics: Arc::clone(&shared.metrics[shard.0 as usize]),
             positions: positions.clone(),
+            scan_view_bytes: MemoryPlan::current().scan_view_bytes(shared.shards),
         };
         let (mut shard, storage, thread) = match &store {
             AnyStore::Lsm(store) => start_storage(core_config, &log, store.handle(), around)?,

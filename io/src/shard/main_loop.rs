@@ -124,6 +124,7 @@ fn report(shard: &mut Shard, effects: &mut ShardEffects) -> bool {
         replicas.clear();
     }
     shared.readiness.report(handle.shard.0, replicas);
+    handle.metrics().memory.report_log(shard.log_memory_bytes() as usize);
     shard.set_signs_of_load(shared.signs_of_load.load(Relaxed));
     shard.set_joining(shared.readiness.is_joining());
     shard.set_leader_preference(shared.leader_priority.load(Relaxed), shared.is_disk_slow.load(Relaxed));

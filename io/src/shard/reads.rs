@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use drey_core::internal::{Input, ReadOp, StorageDone, TicketedRead};
+use drey_core::internal::{Detail, Input, ReadOp, StorageDone, TicketedRead};
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::storage_jobs::{FinishedRead, Reader, SlowRead};
 use drey_core::store::StoreError;
@@ -147,17 +147,17 @@ impl Reads {
         if room == 0 || commands.len() > PREFETCHED_ENTRY_BYTES_MAX {
             return;
         }
-        let mut keys = latest.view().keys_to_fetch(group, commands);
+        let mut keys = latest.view().reads_to_fetch(group, commands);
         keys.truncate(room);
         self.prefetches.fetch_add(keys.len(), Ordering::Relaxed);
         let fetched_bytes = Arc::new(AtomicUsize::new(0));
-        let job = |key: Bytes| {
+        let job = |(key, detail): (Bytes, Detail)| {
             let fetched_bytes = Arc::clone(&fetched_bytes);
             let (latest, prefetches) = (Arc::clone(latest), Arc::clone(&self.prefetches));
             let fetch = move || {
                 if fetched_bytes.load(Ordering::Relaxed) < PREFETCHED_BYTES_MAX {
                     // The applier meets the same error, and reports it.
-                    let bytes = without_panic(|| latest.view().fetch_and_measure(&key)).flatten().unwrap_or(0);
+                    let bytes = without_panic(|| latest.view().fetch_in(&key, detail)).flatten().unwrap_or(0);
                     fetched_bytes.fetch_add(bytes, Ordering::Relaxed);
                 }
                 prefetches.fetch_sub(1, Ordering::Relaxed);
@@ -179,6 +179,7 @@ impl Reads {
         }
         self.close_at_ms = now_ms + CLOSE_EVERY_MS;
         let views = self.reader.close_idle_views(now_ms);
+        handle.metrics().memory.report_scans(self.reader.pinned_bytes());
         if !views.is_empty() {
             handle.push(Input::Storage(self.reader.report(Vec::new())));
             // The last view of a write buffer frees it. If this lane hangs, no further scan ends.

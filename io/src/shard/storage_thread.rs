@@ -54,6 +54,8 @@ pub(crate) struct Surroundings {
     pub pool: Arc<ReadPool>,
     pub metrics: Arc<ExecutorMetrics>,
     pub positions: Option<Arc<PositionsFile>>,
+    /// The memory that the views of its scans may keep.
+    pub scan_view_bytes: usize,
 }
 
 /// Starts the thread. When its [`StorageJobs`] are dropped, the thread syncs the store and ends.
@@ -63,7 +65,8 @@ pub(crate) fn start<S: Store<View: Sync>>(
     node: Surroundings,
 ) -> std::io::Result<(StorageJobs, JoinHandle<()>)> {
     let worker = worker.with_lock_for_large_entries(Arc::clone(&LARGE_ENTRIES));
-    let reads = Reads::new(worker.new_reader(), Arc::clone(&node.pool), node.mailbox.clone());
+    let reader = worker.new_reader().with_pinned_bytes_max(node.scan_view_bytes);
+    let reads = Reads::new(reader, Arc::clone(&node.pool), node.mailbox.clone());
     let copies = Copies::new(Arc::clone(&node.pool));
     let (published, prefetch_until_ms) = Default::default();
     let storage = Arc::new(Storage { published, worker: Mutex::new(worker), prefetch_until_ms, node });
@@ -106,6 +109,13 @@ struct Storage<S: Store> {
 }
 
 impl<S: Store<View: Sync>> Storage<S> {
+    fn maintain(&self) -> Result<(), StoreError> {
+        let mut worker = self.worker();
+        let (store, changes_bytes) = worker.memory();
+        self.node.metrics.memory.report_store(store, changes_bytes);
+        worker.maintain()
+    }
+
     fn serve(&self, mut requests: Requests) {
         // All shards maintain at the same time, because an engine may need all their views closed.
         let next_maintenance_ms = || (runtime::now().mono_ms + 1).next_multiple_of(MAINTAIN_EVERY_MS);
@@ -125,7 +135,7 @@ impl<S: Store<View: Sync>> Storage<S> {
                 }
                 None => {
                     self.published.withdraw();
-                    let failure = without_panic(|| self.worker().maintain()).flatten().err();
+                    let failure = without_panic(|| self.maintain()).flatten().err();
                     maintain_at_ms = next_maintenance_ms();
                     failure.is_none_or(|error| self.report(Stored::Jobs(vec![StorageDone::Failed(error)], 0)))
                 }

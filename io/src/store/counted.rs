@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use bytes::Bytes;
 use drey_core::ShardId;
+use drey_core::internal::{Outline, Pinned, StoreMemory, VisitOutline};
 use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
 
 /// The counters of this process. Shards rarely share one, so that they do not wait for each other.
@@ -101,6 +102,36 @@ impl<S: Read> Read for Counted<S> {
         scanned
     }
 
+    fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
+        let outline = self.inner.get_outline(key)?;
+        self.counters.add(StoreReads { records: 0, bytes: outline.as_ref().map_or(0, |it| it.start.len()) as u64 });
+        Ok(outline)
+    }
+
+    fn scan_outlines(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        let mut found = StoreReads::default();
+        let scanned = self.inner.scan_outlines(start, end, reverse, &mut |key, outline| {
+            found.count(key, outline.start);
+            visit(key, outline)
+        });
+        self.counters.add(found);
+        scanned
+    }
+
+    fn pinned(&self) -> Pinned {
+        self.inner.pinned()
+    }
+
+    fn narrowed(&self, start: &[u8], end: &[u8]) -> Option<Counted<S>> {
+        Some(Counted { inner: self.inner.narrowed(start, end)?, counters: self.counters })
+    }
+
     fn is_in_memory(&self, key: &[u8]) -> bool {
         self.counters.add(StoreReads::default());
         self.inner.is_in_memory(key)
@@ -153,6 +184,10 @@ impl<S: Store> Store for Counted<S> {
 
     fn note_format(&mut self, format: u16) {
         self.inner.note_format(format);
+    }
+
+    fn memory(&self) -> StoreMemory {
+        self.inner.memory()
     }
 
     fn maintain(&mut self) -> Result<(), StoreError> {

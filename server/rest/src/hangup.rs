@@ -2,7 +2,7 @@
 //!
 //! hyper reads nothing during a response if clients may close their sending side. REST's own streams
 //! send something now and then, which fails. But a watch or a lock of another protocol can be silent
-//! for days.
+//! for days, and a long read until it has ended.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -11,8 +11,10 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
+use drey_io::runtime;
 use drey_service::Socket;
-use futures_lite::{AsyncRead, AsyncWrite};
+use drey_service::internal::ABANDONED_AFTER;
+use futures_lite::{AsyncRead, AsyncWrite, future};
 
 /// A socket that can look one byte ahead. Clones share it.
 #[derive(Clone)]
@@ -32,6 +34,18 @@ impl Watched {
     /// Sets whether the end of the client's data counts as a hangup.
     pub(crate) fn watch(&self, is_on: bool) {
         self.0.borrow_mut().is_on = is_on;
+    }
+
+    /// Waits for the response to a read. If that takes long, the end of the client's data counts as a hangup meanwhile.
+    pub(crate) async fn watch_if_slow<T>(&self, response: impl Future<Output = T>) -> T {
+        let watching = async {
+            runtime::sleep(ABANDONED_AFTER).await;
+            self.watch(true);
+            future::pending().await
+        };
+        let response = future::or(response, watching).await;
+        self.watch(false);
+        response
     }
 
     /// Completes at a hangup. The task that reads the socket must poll it, after its reads.

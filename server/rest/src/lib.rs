@@ -36,6 +36,7 @@ mod values;
 
 use http_body_util::Full;
 use std::convert::Infallible;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -95,12 +96,20 @@ pub fn serve_with(
     let service = service_fn(move |request: Request<Incoming>| {
         let (mut head, body) = request.into_parts();
         let (call, route) = call_of(backend.clone(), Rc::clone(&client), &caller, router, api, &mut head);
-        watched.watch(match route {
+        let may_block = match route {
             Claimed::Rest => false,
             Claimed::Rpc(_) => true,
             Claimed::Http(api) => api.may_block(&head),
-        });
-        async move { Ok::<_, Infallible>(answer(&call, route, head, body).await) }
+        };
+        watched.watch(may_block);
+        let watched = (!may_block && head.method == http::Method::GET).then(|| watched.clone());
+        async move {
+            let answering = answer(&call, route, head, body);
+            Ok::<_, Infallible>(match watched {
+                Some(watched) => watched.watch_if_slow(pin!(answering)).await,
+                None => answering.await,
+            })
+        }
     });
     let connection = http1::Builder::new()
         .timer(HyperTimer)

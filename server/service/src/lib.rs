@@ -91,8 +91,10 @@ pub mod internal {
         SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX, script_time_limit, set_script_time_limit,
     };
     pub use crate::budgets::transaction::TransactionMemory;
+    pub use crate::call::ABANDONED_AFTER;
     pub use crate::call::decoding::{Decodable, reserve_oversized};
     pub use crate::call::excess::charge_reply;
+    pub use crate::call::lists::{checked_list, reserved_list};
     pub use crate::collections::message_of_entry;
     pub use crate::element_edit::{ElementEdit, edit_element};
     pub use crate::findings::{Examiner, FINDING_KINDS, findings_of_cluster};

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use drey_client::Client;
 use drey_client::proto::CreateTokenRequest;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::support::http::HTTP2_HELLO;
 use crate::support::processes::Cluster;
@@ -19,6 +19,9 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// With 128 MiB, clients may hold 8 MiB, and one identity three quarters of that.
 const HELD_BYTES_MAX: u64 = 6 << 20;
+
+/// The memory of a small node that no part counts: its threads, its connections and its allocator.
+const UNACCOUNTED_BYTES_MAX: u64 = 40 << 20;
 
 /// A small node with two tenants, each with a bucket of its name.
 struct Node {
@@ -73,9 +76,13 @@ impl Node {
 
     /// Returns a sample of the metrics of limits, such as `used`.
     fn limit(&self, name: &str, sample: &str) -> u64 {
+        self.metric(&format!("drey_limit_{sample}{{limit=\"{name}\"}}"))
+    }
+
+    fn metric(&self, name: &str) -> u64 {
         let mut metrics = String::new();
         self.http(&self.root, "GET /metrics", "").read_to_string(&mut metrics).unwrap();
-        let start = format!("drey_limit_{sample}{{limit=\"{name}\"}} ");
+        let start = format!("{name} ");
         metrics.lines().find_map(|line| line.strip_prefix(&start)).unwrap().parse().unwrap()
     }
 
@@ -105,6 +112,18 @@ impl Node {
             }
         }
         held
+    }
+}
+
+/// Each test ends with this check, while its clients still hold what they have taken. The allocator returns freed
+/// memory only after a while.
+impl Drop for Node {
+    fn drop(&mut self) {
+        if !std::thread::panicking() {
+            wait_until("memory that is in no part of the budget", || {
+                self.metric("drey_memory_unaccounted_bytes") <= UNACCOUNTED_BYTES_MAX
+            });
+        }
     }
 }
 
@@ -397,6 +416,28 @@ fn queue_oversized(redis: &mut Redis) {
         send(redis, &["SET", "large", &"v".repeat(2 << 20)]);
         assert_eq!(redis.reply(), "+QUEUED");
     }
+}
+
+#[test]
+fn lists_of_users_wait_for_the_memory_of_their_replies() {
+    let node = Node::start(&[]);
+    let mut root = node.redis(&node.root);
+    let grants: Vec<_> = (0..250).map(|number| format!("default/{number}/{}*:read", "folder/".repeat(28))).collect();
+    let mut answer = String::new();
+    let mut post = |path: &str, body: Value| {
+        answer.clear();
+        node.http(&node.root, &format!("POST {path}"), &body.to_string()).read_to_string(&mut answer).unwrap();
+        assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    };
+    post("/v1/roles", json!({"name": "wide", "grants": grants}));
+    (0..150).for_each(|number| post("/v1/tokens", json!({"name": format!("user{number}"), "roles": ["wide"]})));
+    // Each list has 8 MB, and two do not fit into the memory for replies.
+    let mut unread = node.redis(&node.root);
+    unread.0.get_mut().write_all(b"ACL LIST\r\n").unwrap();
+    node.wait_for_use("reply_bytes", |used| used > 4 << 20);
+    root.0.get_mut().write_all(b"ACL LIST\r\n").unwrap();
+    drop(unread);
+    assert!(root.reply().len() > 7 << 20);
 }
 
 #[test]

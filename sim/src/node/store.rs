@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use drey_core::ShardId;
 use drey_core::internal::sorted::SortedMap;
+use drey_core::internal::{Outline, VisitOutline, header_len};
 use drey_core::store::{MemoryStore, MemoryView, Read, Store, StoreError, WriteSet};
 
 use crate::faults::{Fault, Faults};
@@ -218,6 +219,27 @@ impl Read for SharedStore {
         // Scans a view, so that the visitor can use the store.
         self.view().scan(start, end, reverse, visit)
     }
+
+    fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
+        Ok(self.get(key)?.map(|value| Outline { start: value.slice(..outlined_len(key, &value)), len: value.len() }))
+    }
+
+    fn scan_outlines(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        self.scan_borrowed(start, end, reverse, &mut |key, value| {
+            visit(key, Outline { start: &value[..outlined_len(key, value)], len: value.len() })
+        })
+    }
+}
+
+/// Returns how much of a value its outline has. A real engine has the least for large values, and all of small ones.
+fn outlined_len(key: &[u8], value: &[u8]) -> usize {
+    if value.len().is_multiple_of(3) { value.len() } else { header_len(key, value) }
 }
 
 /// A view of the store, which can fail like the store itself.
@@ -238,6 +260,22 @@ impl Read for View {
     ) -> Result<(), StoreError> {
         count_read()?;
         self.0.scan(start, end, reverse, visit)
+    }
+
+    fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
+        Ok(self.get(key)?.map(|value| Outline { start: value.slice(..outlined_len(key, &value)), len: value.len() }))
+    }
+
+    fn scan_outlines(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        self.scan_borrowed(start, end, reverse, &mut |key, value| {
+            visit(key, Outline { start: &value[..outlined_len(key, value)], len: value.len() })
+        })
     }
 
     /// Half of the keys are in memory.

@@ -9,6 +9,7 @@ use crate::collection::page::{Page, Subtree};
 use crate::knobs::Knob;
 use crate::machine::applier::{Applier, Failure, TargetBucket};
 use crate::machine::deletions::Deleted;
+use crate::machine::outlines::KeyOutline;
 use crate::machine::record::damaged;
 use crate::mutation::{Mutation, is_on};
 use crate::store::StoreError;
@@ -39,6 +40,7 @@ impl Applier<'_> {
     pub(in crate::machine) fn release(&mut self, target: &TargetBucket, store_key: &Bytes) -> Result<(), StoreError> {
         let heap = self.heap(target.data_version);
         if heap.collections > 0
+            && KeyOutline::read(self, store_key)?.is_some_and(|outline| outline.header.is_head)
             && let Some(record) = self.find_value(store_key)?
             && let Some(head) = record.head(store_key)?
         {

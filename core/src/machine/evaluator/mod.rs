@@ -159,7 +159,8 @@ impl Applier<'_> {
     fn apply_path(&mut self, running: &mut Running, path: Path) -> Result<Branch, Failure> {
         let mut nested = path.nested.into_iter();
         let mut results = Vec::with_capacity(path.ops.len());
-        let (keys, mut reads) = (self.keys_to_read_ahead(running.target, &path.ops), SortedReads::default());
+        let keys = self.keys_to_read_ahead(running.target, &path.ops);
+        let mut reads = SortedReads::of(self.replaced_detail(running.target));
         for (at, op) in path.ops.into_iter().enumerate() {
             if let Some(key) = keys.get(at) {
                 self.read_ahead = Some((key.clone(), reads.next(self, keys[at..].iter())?));
@@ -179,7 +180,7 @@ impl Applier<'_> {
         if ops.len() <= Knob::ScannedKeys.or(small_limits::BATCH_OPS_MAX) {
             return Vec::new();
         }
-        let reads_all = self.reads_replaced_values(target);
+        let reads_all = self.reads_replaced_records(target);
         let keys = ops.iter().map(|op| op.changed_key().filter(|(_, reads)| *reads || reads_all).map(|(key, _)| key));
         match keys.clone().is_sorted_by(|one, next| one.is_some() && one < next) {
             true => keys.flatten().map(|key| target.store_key(key)).collect(),

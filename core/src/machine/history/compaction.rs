@@ -9,11 +9,12 @@ use super::changes::visit_changes;
 use super::records::HistoryKeys;
 use super::{History, Kind, Mark};
 use crate::knobs::Knob;
-use crate::limits::HISTORY_PER_BOUND;
+use crate::limits::{HISTORY_PER_BOUND, HISTORY_WRITE_BYTES_MAX};
 use crate::machine::applier::Applier;
 use crate::machine::choices::{self, Choice};
 use crate::name::BucketName;
 use crate::store::StoreError;
+use crate::wire::format::FORMAT_WITH_STEP_BYTES;
 
 /// About how many keys of the store are collected before they are removed.
 const KEYS_PER_SCAN: usize = 512;
@@ -21,6 +22,9 @@ const KEYS_PER_SCAN: usize = 512;
 /// large value can push out many small ones, up to a limit for each entry.
 const BYTES_PER_YIELDED_CHANGE: usize = 16;
 const YIELDED_CHANGES_MAX: usize = 65_536;
+/// A step ends after replaced values of this size, because an engine removes a very large one in many parts. It is
+/// twice as much as a write can add.
+const REMOVED_BYTES_MAX: u64 = 2 * HISTORY_WRITE_BYTES_MAX;
 
 impl Applier<'_> {
     /// Removes about `limit` changes that are due, and those that a full history gives up.
@@ -57,11 +61,12 @@ impl Applier<'_> {
         }
     }
 
-    /// Returns the number of removed changes.
+    /// Returns how much of the limit it has used up.
     fn compact_history(&mut self, name: &BucketName, limit: usize) -> Result<usize, StoreError> {
         let clock_ms = self.machine.clock_ms();
         let keys = HistoryKeys::new(self.machine.generation(), self.machine.buckets.histories[name].id);
         let (mut count, mut bytes) = (0, 0);
+        let bytes_max = if self.format >= FORMAT_WITH_STEP_BYTES { REMOVED_BYTES_MAX } else { u64::MAX };
         let mut excess_bytes = self.excess_bytes(name);
         let max_bytes = self.machine.bucket(name).ok().and_then(|bucket| bucket.max_bytes).unwrap_or(0);
         let (mut aged, mut oldest) = (None, None);
@@ -71,7 +76,8 @@ impl Applier<'_> {
             let is_too_old = |last: Mark| last.clock_ms.saturating_add(history.keep_ms) <= clock_ms;
             let mut garbage = Vec::new();
             visit_changes(self, keys, from.position, &mut |last, changes| {
-                if count >= limit || !(history.is_compacted(last) || is_too_old(last) || excess_bytes > 0) {
+                let is_full = count >= limit || bytes >= bytes_max;
+                if is_full || !(history.is_compacted(last) || is_too_old(last) || excess_bytes > 0) {
                     oldest = Some(last);
                     return ControlFlow::Break(());
                 }
@@ -101,7 +107,7 @@ impl Applier<'_> {
         }
         debug_assert!(history.first <= history.version(), "the current state stays readable");
         self.purge_emptied(name);
-        Ok(count)
+        Ok(if bytes >= bytes_max { limit } else { count })
     }
 
     /// Leaves the keys of a bucket to the purge that it lost at once, before its first kept change.

@@ -9,7 +9,7 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 
 use super::Position;
 use super::records::{HistoryKeys, unescape};
@@ -17,10 +17,11 @@ use crate::codec::DecodeError;
 use crate::knobs::Knob;
 use crate::limits::{SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX};
 use crate::machine::keys::{DataPrefix, StoreRange};
+use crate::machine::outlines::{KeyOutline, visit_keys};
 use crate::machine::record::{StoredRecord, ValueHeader, damaged};
 use crate::mutation::{Mutation, is_on};
 use crate::name::KeyRange;
-use crate::store::{Read, StoreError};
+use crate::store::{Detail, Read, StoreError};
 use crate::types::Version;
 
 /// The effort of reading a record, and of a seek, as the number of bytes that take as long.
@@ -77,6 +78,22 @@ pub(in crate::machine) struct Span {
     pub cost: usize,
 }
 
+/// A record that was read with some [`Detail`].
+struct Loaded {
+    header: ValueHeader,
+    /// The length of the whole value. The effort counts it, because that must not depend on the engine.
+    value_bytes: usize,
+    /// The value, or only its beginning.
+    value: Bytes,
+}
+
+impl Loaded {
+    fn into_record(self) -> StoredRecord {
+        debug_assert_eq!(self.value.len(), self.value_bytes, "the whole value was read");
+        StoredRecord { header: self.header, value: self.value }
+    }
+}
+
 /// The records that one pass over a range has found.
 #[derive(Default)]
 struct Pass {
@@ -122,6 +139,10 @@ impl Pass {
 }
 
 impl Order {
+    fn detail(self) -> Detail {
+        Detail::values_if(!self.keys_only)
+    }
+
     /// Splits a range into the keys that come before `key`, and the others.
     fn split(self, range: &KeyRange, key: &[u8]) -> (KeyRange, KeyRange) {
         let bound = Some(Bytes::from([key, if self.reverse { &[0] } else { &[] }].concat()));
@@ -161,10 +182,21 @@ impl<'a> State<'a> {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
-        match self.unchanged_or_chained(key)? {
+        Ok(self.find(key, Detail::Values)?.map(Loaded::into_record))
+    }
+
+    fn find(&self, key: &[u8], detail: Detail) -> Result<Option<Loaded>, StoreError> {
+        match self.find_unchanged_or_chained(key, detail)? {
             Some(record) => Ok(Some(record)),
-            None => self.replaced_from(key, Position::end_of(self.version)),
+            None => self.find_replaced_from(key, Position::end_of(self.version), detail),
         }
+    }
+
+    fn load(&self, store_key: &[u8], detail: Detail) -> Result<Option<Loaded>, StoreError> {
+        let Some(mut record) = detail.get(self.reader, store_key)? else { return Ok(None) };
+        let (outline, loaded) = KeyOutline::decode(record.borrowed()).map_err(|error| damaged(store_key, error))?;
+        record.start.advance(record.start.len() - loaded.len());
+        Ok(Some(Loaded { header: outline.header, value_bytes: outline.value_bytes, value: record.start }))
     }
 
     /// Returns whether a record is too new, but may be the head of a chain that leads to the state.
@@ -173,18 +205,16 @@ impl<'a> State<'a> {
     }
 
     /// Returns a key's record if the chain of a later one leads to it.
-    fn replaced_before(&self, key: &[u8], later: ValueHeader) -> Result<Option<StoredRecord>, StoreError> {
-        if self.is_later(later) { self.follow_chain(key, later.version) } else { Ok(None) }
+    fn replaced_before(&self, key: &[u8], later: ValueHeader, detail: Detail) -> Result<Option<Loaded>, StoreError> {
+        if self.is_later(later) { self.follow_chain(key, later.version, detail) } else { Ok(None) }
     }
 
     /// Goes back from the put of a version. A chain ends at a put that has filed its value under the key.
-    fn follow_chain(&self, key: &[u8], mut version: Version) -> Result<Option<StoredRecord>, StoreError> {
+    fn follow_chain(&self, key: &[u8], mut version: Version, detail: Detail) -> Result<Option<Loaded>, StoreError> {
         let Some(keys) = self.history else { return Ok(None) };
         // A longer chain has passed a second put of one version, whose record under the key is nearer.
         for _ in 0..INDEXED_PUTS {
-            let store_key = keys.replaced_at(version, key);
-            let Some(bytes) = self.reader.get(&store_key)? else { return Ok(None) };
-            let record = StoredRecord::decode(&store_key, bytes)?;
+            let Some(record) = self.load(&keys.replaced_at(version, key), detail)? else { return Ok(None) };
             if !(self.version.next()..version).contains(&record.header.version) {
                 return Ok(self.has(record.header).then_some(record));
             }
@@ -197,38 +227,47 @@ impl<'a> State<'a> {
         header.version <= self.version && header.lives_at(self.hidden_ms)
     }
 
-    fn stored(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
-        let store_key = self.data.key(key);
-        self.reader.get(&store_key)?.map(|bytes| StoredRecord::decode(&store_key, bytes)).transpose()
-    }
-
     /// Returns a key's record if no later change has replaced it.
     pub(super) fn unchanged(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
-        Ok(self.stored(key)?.filter(|record| self.has(record.header)))
+        let record = self.load(&self.data.key(key), Detail::Values)?;
+        Ok(record.filter(|record| self.has(record.header)).map(Loaded::into_record))
     }
 
     /// Returns a key's record if it is the current one, or in the chain of that.
     pub(super) fn unchanged_or_chained(&self, key: &[u8]) -> Result<Option<StoredRecord>, StoreError> {
-        match self.stored(key)? {
-            Some(current) if !self.has(current.header) => self.replaced_before(key, current.header),
+        Ok(self.find_unchanged_or_chained(key, Detail::Values)?.map(Loaded::into_record))
+    }
+
+    fn find_unchanged_or_chained(&self, key: &[u8], detail: Detail) -> Result<Option<Loaded>, StoreError> {
+        match self.load(&self.data.key(key), detail)? {
+            Some(current) if !self.has(current.header) => self.replaced_before(key, current.header, detail),
             current => Ok(current),
         }
     }
 
     /// Returns a key's record if it is the first under that key from `position` on, or in the chain of that.
     pub(super) fn replaced_from(&self, key: &[u8], position: Position) -> Result<Option<StoredRecord>, StoreError> {
+        Ok(self.find_replaced_from(key, position, Detail::Values)?.map(Loaded::into_record))
+    }
+
+    fn find_replaced_from(&self, key: &[u8], position: Position, detail: Detail) -> Result<Option<Loaded>, StoreError> {
         let Some(keys) = self.history else { return Ok(None) };
-        let range = (keys.replaced_from(key, position), keys.replaced_from(key, Position::end_of(Version(u64::MAX))));
+        let start = keys.replaced_from(key, position);
+        let end = keys.replaced_from(key, Position::end_of(Version(u64::MAX)));
         let (mut found, mut first) = (None, None);
-        visit_records(self.reader, range, false, |_, record| {
-            let (header, value) = ValueHeader::decode(record)?;
-            first = Some(header);
-            let existed = self.has(header) || is_on(Mutation::PastHasLaterKeys);
-            found = existed.then(|| StoredRecord { header, value: Bytes::copy_from_slice(value) });
-            Ok(ControlFlow::Break(()))
-        })?;
+        visit_keys(
+            self.reader,
+            (&start, &end),
+            (false, detail),
+            |_, KeyOutline { header, value_bytes, .. }, value| {
+                first = Some(header);
+                let existed = self.has(header) || is_on(Mutation::PastHasLaterKeys);
+                found = existed.then(|| Loaded { header, value_bytes, value: Bytes::copy_from_slice(value) });
+                Ok(ControlFlow::Break(()))
+            },
+        )?;
         match (found, first) {
-            (None, Some(later)) => self.replaced_before(key, later),
+            (None, Some(later)) => self.replaced_before(key, later, detail),
             (found, _) => Ok(found),
         }
     }
@@ -237,8 +276,8 @@ impl<'a> State<'a> {
     pub(crate) fn span_or_key(&self, range: &KeyRange, order: Order, wanted: usize) -> Result<Span, StoreError> {
         let Some(key) = range.only_key() else { return self.span(range, order, wanted) };
         let mut span = Span { cost: SEEK_COST, ..Span::default() };
-        if let Some(StoredRecord { header, value }) = self.get(key)? {
-            span.cost += RECORD_COST + key.len() + value.len();
+        if let Some(Loaded { header, value_bytes, value }) = self.find(key, order.detail())? {
+            span.cost += RECORD_COST + key.len() + value_bytes;
             let value = if order.keys_only { Bytes::new() } else { value };
             span.records = vec![(key.clone(), StoredRecord { header, value })];
         }
@@ -265,8 +304,8 @@ impl<'a> State<'a> {
                     stop = Some(key);
                     break;
                 }
-                if let Some(record) = self.follow_chain(&key, version)? {
-                    chained.cost += record.value.len();
+                if let Some(record) = self.follow_chain(&key, version, order.detail())? {
+                    chained.cost += record.value_bytes;
                     chained.push(&key, record.header, &record.value, order);
                 }
             }
@@ -289,13 +328,15 @@ impl<'a> State<'a> {
 
     fn unchanged_in(&self, range: &KeyRange, order: Order, wanted: usize) -> Result<Pass, StoreError> {
         let mut pass = Pass { cost: SEEK_COST, ..Pass::default() };
-        visit_records(self.reader, self.data.range(range), order.reverse, |store_key, record| {
-            let (key, (header, value)) = (&store_key[self.data.len()..], ValueHeader::decode(record)?);
+        let (start, end) = self.data.range(range);
+        visit_keys(self.reader, (&start, &end), (order.reverse, order.detail()), |store_key, outline, value| {
+            let KeyOutline { header, value_bytes, .. } = outline;
+            let key = &store_key[self.data.len()..];
             if pass.is_full(wanted) {
                 pass.stop = Some(Bytes::copy_from_slice(key));
                 return Ok(ControlFlow::Break(()));
             }
-            pass.cost += RECORD_COST + key.len() + value.len();
+            pass.cost += RECORD_COST + key.len() + value_bytes;
             if self.has(header) {
                 pass.push(key, header, value, order);
             } else if self.is_later(header) {
@@ -318,7 +359,7 @@ impl<'a> State<'a> {
             pass.cost += 2 * SEEK_COST;
             range = order.after(&range, &key);
             if pass.records.last().is_none_or(|(last, _)| *last != key)
-                && let Some(record) = self.replaced_from(&key, Position::end_of(self.version))?
+                && let Some(record) = self.find_replaced_from(&key, Position::end_of(self.version), order.detail())?
             {
                 pass.push(&key, record.header, &record.value, order);
             }
@@ -337,8 +378,10 @@ impl<'a> State<'a> {
         pass: &mut Pass,
     ) -> Result<Option<Bytes>, StoreError> {
         let (mut escaped, mut cost_before_key, mut busy_key) = (Vec::new(), 0, None);
-        visit_records(self.reader, keys.replaced_in(range), order.reverse, |store_key, record| {
-            let (replaced, (header, value)) = (keys.parse_replaced(store_key)?, ValueHeader::decode(record)?);
+        let (start, end) = keys.replaced_in(range);
+        visit_keys(self.reader, (&start, &end), (order.reverse, order.detail()), |store_key, outline, value| {
+            let KeyOutline { header, value_bytes, .. } = outline;
+            let replaced = keys.parse_replaced(store_key)?;
             if replaced.escaped != escaped {
                 if pass.is_full(wanted) {
                     pass.stop = Some(unescape(replaced.escaped));
@@ -350,7 +393,7 @@ impl<'a> State<'a> {
                 busy_key = Some(unescape(&escaped));
                 return Ok(ControlFlow::Break(()));
             }
-            pass.cost += RECORD_COST + escaped.len() + value.len();
+            pass.cost += RECORD_COST + escaped.len() + value_bytes;
             if replaced.position.version > self.version && self.has(header) {
                 pass.push(&unescape(&escaped), header, value, order);
             } else if self.is_later(header) {

@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use crate::knobs::Knob;
 use crate::machine::keys::numbered_prefix;
-use crate::store::{Read, StoreError};
+use crate::store::{Detail, Outline, Read, StoreError};
 
 /// Fewer keys are not worth the start of a scan.
 const SCANNED_KEYS_MIN: usize = 64;
@@ -21,20 +21,24 @@ const SCANNED_BYTES_MAX: usize = 512 << 10;
 const OTHERS_PER_KEY_MAX: usize = 4;
 
 /// The values of the next keys. None of these keys may change until it is read.
-#[derive(Default)]
 pub(in crate::machine) struct SortedReads {
-    ahead: VecDeque<Option<Bytes>>,
+    detail: Detail,
+    ahead: VecDeque<Option<Outline>>,
     /// The number of keys after these that need gets, because they are few or far apart.
     gets: usize,
 }
 
 impl SortedReads {
+    pub(in crate::machine) fn of(detail: Detail) -> SortedReads {
+        SortedReads { detail, ahead: VecDeque::new(), gets: 0 }
+    }
+
     /// Returns the value of the first key. The next call must have the others.
     pub(in crate::machine) fn next<'k>(
         &mut self,
         reader: &dyn Read,
         mut keys: impl Iterator<Item = &'k Bytes>,
-    ) -> Result<Option<Bytes>, StoreError> {
+    ) -> Result<Option<Outline>, StoreError> {
         let first = keys.next().expect("there is a key");
         if self.ahead.is_empty() && self.gets == 0 {
             let prefix = numbered_prefix(first);
@@ -45,7 +49,7 @@ impl SortedReads {
             return Ok(value);
         }
         self.gets -= 1;
-        reader.get(first)
+        self.detail.get(reader, first)
     }
 
     fn read_ahead(&mut self, reader: &dyn Read, keys: &[&Bytes]) -> Result<(), StoreError> {
@@ -56,13 +60,13 @@ impl SortedReads {
         }
         let end = [&keys[keys.len() - 1][..], &[0]].concat();
         let (mut bytes, mut others, mut has_ended_early) = (0, 0, false);
-        reader.scan_borrowed(keys[0], &end, false, &mut |key, value| {
+        self.detail.scan(reader, (keys[0], &end), false, &mut |key, Outline { start, len }| {
             while keys[self.ahead.len()][..] < *key {
                 self.ahead.push_back(None);
             }
-            bytes += value.len();
+            bytes += start.len();
             if keys[self.ahead.len()][..] == *key {
-                self.ahead.push_back(Some(Bytes::copy_from_slice(value)));
+                self.ahead.push_back(Some(Outline { start: Bytes::copy_from_slice(start), len }));
             } else {
                 others += 1;
             }
@@ -120,9 +124,12 @@ mod tests {
         let mut store = Counting(MemoryStore::default(), Cell::new(0), Cell::new(0));
         store.0.write(WriteSet { changes: pairs.collect() }).unwrap();
         let keys: Vec<Bytes> = (1..9_000).step_by(asked).map(key).collect();
-        let mut reads = SortedReads::default();
+        let mut reads = SortedReads::of(Detail::Values);
         for at in 0..keys.len() {
-            assert_eq!(reads.next(&store, keys[at..].iter()).unwrap(), store.0.get(&keys[at]).unwrap());
+            assert_eq!(
+                reads.next(&store, keys[at..].iter()).unwrap(),
+                store.0.get(&keys[at]).unwrap().map(Outline::whole)
+            );
         }
         (store.1.get(), store.2.get())
     }

@@ -10,7 +10,7 @@ use super::undo_log::Observer;
 use crate::machine::applier::{Applier, TargetBucket};
 use crate::machine::collections::Heap;
 use crate::machine::history::Savepoint;
-use crate::store::{Read, StoreError, WriteSet, scan_with_changes};
+use crate::store::{Outline, Read, StoreError, VisitOutline, WriteSet, scan_outlines_with_changes, scan_with_changes};
 use crate::types::Version;
 
 /// The applier's access to the store.
@@ -61,8 +61,11 @@ impl Applier<'_> {
     /// Reads a record of the store, with the changes so far.
     pub(in crate::machine) fn find(&self, store_key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.check_spills()?;
-        if let Some((_, value)) = self.read_ahead.as_ref().filter(|(key, _)| key == store_key) {
-            return Ok(value.clone());
+        if let Some((key, record)) = &self.read_ahead
+            && key == store_key
+            && record.as_ref().is_none_or(Outline::is_whole)
+        {
+            return Ok(record.as_ref().map(|whole| whole.start.clone()));
         }
         let value = match self.writes.get(store_key) {
             Some(change) => change.clone(),
@@ -143,9 +146,7 @@ impl Applier<'_> {
     /// Keeps a failure for [`Applier::check_spills`]. After one, nothing is written.
     fn with_undo_log(&mut self, work: impl FnOnce(&mut UndoLog, Observer) -> Result<(), StoreError>) {
         if let (Access::Write(log), None) = (&mut self.store, &self.spill_failure) {
-            let generation = self.machine.generation();
-            let sizes = &mut self.machine.sizes;
-            self.spill_failure = work(log, &mut |reader, batch| sizes.follow(reader, generation, batch)).err();
+            self.spill_failure = work(log, &mut |reader, batch| self.machine.follow(reader, batch)).err();
         }
     }
 
@@ -213,6 +214,35 @@ impl Read for Applier<'_> {
         scan_with_changes(self.store.reader(), changes, (start, end), reverse, &mut |key, value| {
             self.footprint.add(key.len() + value.len());
             visit(key, value)
+        })
+    }
+
+    fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
+        self.check_spills()?;
+        if let Some((_, record)) = self.read_ahead.as_ref().filter(|(ahead, _)| ahead == key) {
+            return Ok(record.clone());
+        }
+        let record = match self.writes.get(key) {
+            Some(change) => change.clone().map(Outline::whole),
+            None => self.store.reader().get_outline(key)?,
+        };
+        self.footprint.add(record.as_ref().map_or(0, |record| record.start.len()));
+        Ok(record)
+    }
+
+    fn scan_outlines(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        self.check_spills()?;
+        let mut changes = self.writes.range(start, end).map(|(key, change)| (&key[..], change));
+        let changes = std::iter::from_fn(|| if reverse { changes.next_back() } else { changes.next() });
+        scan_outlines_with_changes(self.store.reader(), changes, (start, end), reverse, &mut |key, record| {
+            self.footprint.add(key.len() + record.start.len());
+            visit(key, record)
         })
     }
 }

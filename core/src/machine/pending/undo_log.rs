@@ -21,7 +21,7 @@ use crate::codec::{Codec, DecodeError, SPARE_BYTES, codec};
 use crate::knobs::Knob;
 use crate::machine::keys;
 use crate::machine::record::{META_WHILE_SPILLED, damaged};
-use crate::store::{Read, Store, StoreError, WriteSet};
+use crate::store::{Detail, Read, Store, StoreError, WriteSet};
 use crate::types::GroupId;
 
 /// About the size of a batch, with its record.
@@ -100,13 +100,13 @@ impl<'a> UndoLog<'a> {
         self.flush_scratch(observe)?;
         let mark = (self.len == 0).then(|| (keys::meta(self.group), Some(Bytes::from_static(META_WHILE_SPILLED))));
         let mut changes: VecDeque<_> = mark.into_iter().chain(writes.changes).collect();
-        let mut reads = SortedReads::default();
+        let mut reads = SortedReads::of(Detail::Values);
         while !changes.is_empty() {
             let mut batch = WriteSet::default();
             let mut record = Vec::new();
             let mut bytes = 0;
             while bytes < BATCH_BYTES && !changes.is_empty() {
-                let value = reads.next(self.store, changes.iter().map(|(key, _)| key))?;
+                let value = reads.next(self.store, changes.iter().map(|(key, _)| key))?.map(|whole| whole.start);
                 let (key, change) = changes.pop_front().expect("it was read");
                 bytes += change_bytes(key.len(), change.as_ref()) + change_bytes(key.len(), value.as_ref());
                 record.push(Former { key: key.clone(), value });

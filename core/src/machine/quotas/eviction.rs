@@ -15,6 +15,7 @@ use crate::limits::{BATCH_BYTES_MAX, HISTORY_WRITE_BYTES_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue, Outcome, TargetBucket};
 use crate::machine::choices::{self, Choice};
 use crate::machine::next_expiry::bad_index_entry;
+use crate::machine::outlines::KeyOutline;
 use crate::machine::record::Bucket;
 use crate::machine::state::Machine;
 use crate::mutation::ExtraMutation;
@@ -133,20 +134,20 @@ impl Applier<'_> {
                 break;
             }
             let store_key = target.data.key(&key);
-            let record = self.find_value(&store_key)?;
-            read_bytes += record.as_ref().map_or(0, |record| record.value.len() as u64);
+            let record = KeyOutline::read(self, &store_key)?;
+            read_bytes += record.map_or(0, |record| record.value_bytes as u64);
             // The key of a lease has no expiry time of its own, unless a session has locked it.
             match record {
                 Some(_) if self.is_locked(target, &key)? => {}
-                Some(record) if record.expiry_ms == Some(expiry_ms) => {
+                Some(record) if record.header.expiry_ms == Some(expiry_ms) => {
                     choices::note(|| Choice::Evicted(key.clone()));
                     self.change(target, store_key, Some(expiry_ms), NewValue::Delete, version)?;
                     self.machine.meta.version = group_version;
-                    freed_bytes += key.len() as u64 + record.size();
+                    freed_bytes += key.len() as u64 + record.size;
                     policy.evicted_keys = policy.evicted_keys.wrapping_add(1);
                 }
                 // The entry may be for the fields of a hash.
-                Some(record) if record.is_head => {}
+                Some(record) if record.header.is_head => {}
                 _ => self.put_record(index.key(expiry_ms, &key), None),
             }
         }

@@ -13,17 +13,21 @@ use crate::archive::is_unfinished;
 use crate::limits::HISTORY_PER_BOUND;
 use crate::machine::Machine;
 use crate::machine::keys::{DataPrefix, Generation};
+use crate::machine::outlines::{ASCENDING_OUTLINES, KeyOutline, visit_keys};
 use crate::machine::quotas::eviction::Evictable;
-use crate::machine::record::{Bucket, ValueRecord, damaged};
+use crate::machine::record::{Bucket, damaged};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::needs::SpaceNeeded;
 use crate::operation::typed::Command;
 use crate::sorted::{SortedMap, SortedSet};
-use crate::store::{Read, StoreError, WriteSet};
+use crate::store::{Outline, Read, StoreError, WriteSet};
 use crate::types::Version;
 
 /// This is room for the places of about 5,000 waiters that ask for locks at the same moment.
 const NEARLY_FULL_BYTES: u64 = 256 << 10;
+
+/// Passing a key takes about as long as reading so many more bytes.
+const KEY_WORK_BYTES: u64 = 16;
 
 /// The buckets that have a bound.
 pub type BucketBounds = BTreeMap<BucketName, BucketBound>;
@@ -194,9 +198,10 @@ impl Sizes {
                     // This key and all behind it are counted later, with their new values.
                     break;
                 }
-                let bytes_of = |value: Option<Bytes>| value.map_or(Ok(0), |value| entry_bytes(&data, key, value));
-                size.bytes += bytes_of(change.clone())?;
-                size.bytes = size.bytes.saturating_sub(bytes_of(reader.get(key)?)?);
+                let bytes_of =
+                    |record: Option<Outline>| record.map_or(Ok(0), |record| entry_bytes(&data, key, &record));
+                size.bytes += bytes_of(change.clone().map(Outline::whole))?;
+                size.bytes = size.bytes.saturating_sub(bytes_of(reader.get_outline(key)?)?);
             }
             size.accepted_bytes.get_or_insert(size.bytes);
         }
@@ -208,7 +213,7 @@ impl Sizes {
         self.by_bucket.values().any(|size| size.next.is_some())
     }
 
-    /// Counts about `bytes_max` more bytes of one bucket.
+    /// Reads about `bytes_max` more bytes of one bucket, and counts their keys.
     pub(in crate::machine) fn count_some(
         &mut self,
         reader: &dyn Read,
@@ -219,27 +224,19 @@ impl Sizes {
         let Some((&data_version, size)) = uncounted else { return Ok(()) };
         let data = generation.data(data_version);
         let (_, end) = data.range(&KeyRange::default());
-        let (mut read, mut next, mut failed) = (0, None, None);
-        reader.scan(size.next.as_deref().unwrap_or_default(), &end, false, &mut |key, value| {
-            if read >= bytes_max {
-                next = Some(key);
-                return ControlFlow::Break(());
+        let start = size.next.take().unwrap_or_default();
+        let mut read_bytes = 0;
+        let mut next = None;
+        visit_keys(reader, (&start, &end), ASCENDING_OUTLINES, |key, outline, loaded| {
+            if read_bytes >= bytes_max {
+                next = Some(Bytes::copy_from_slice(key));
+                return Ok(ControlFlow::Break(()));
             }
-            match entry_bytes(&data, &key, value) {
-                Ok(bytes) => {
-                    read += bytes;
-                    ControlFlow::Continue(())
-                }
-                Err(error) => {
-                    failed = Some(error);
-                    ControlFlow::Break(())
-                }
-            }
+            let key_bytes = (key.len() - data.len()) as u64;
+            read_bytes += KEY_WORK_BYTES + key_bytes + loaded.len() as u64;
+            size.bytes += key_bytes + outline.size;
+            Ok(ControlFlow::Continue(()))
         })?;
-        if let Some(error) = failed {
-            return Err(error);
-        }
-        size.bytes += read;
         size.next = next;
         size.accepted_bytes = Some(size.bytes);
         Ok(())
@@ -258,7 +255,7 @@ impl Sizes {
 }
 
 /// Returns the size of a user's key and its value.
-fn entry_bytes(data: &DataPrefix, key: &[u8], value: Bytes) -> Result<u64, StoreError> {
-    let record = ValueRecord::decode(value).map_err(|error| damaged(key, error))?;
-    Ok((key.len() - data.len()) as u64 + record.size())
+fn entry_bytes(data: &DataPrefix, key: &[u8], record: &Outline) -> Result<u64, StoreError> {
+    let (outline, _) = KeyOutline::decode(record.borrowed()).map_err(|error| damaged(key, error))?;
+    Ok((key.len() - data.len()) as u64 + outline.size)
 }

@@ -255,7 +255,7 @@ impl Applier<'_> {
             BatchOp::Put { key, value, ttl_ms } => {
                 let expiry_ms = self.expiry_ms(batch.target, without_flag(*ttl_ms));
                 let is_blind = expiry_ms.is_none();
-                let existing = if is_blind { StoredValue::default() } else { self.existing(batch.target, key)? };
+                let existing = if is_blind { StoredValue::default() } else { self.replaced(batch.target, key, false)? };
                 let record = ValueRecord::plain(batch.version, expiry_ms, value.clone());
                 let record = ValueRecord { has_client_ttl: Some(ttl_ms.is_some() && !carries_ttl(op)), ..record };
                 self.check_room(batch, value.len())?;
@@ -264,7 +264,7 @@ impl Applier<'_> {
                 Ok(affected(1))
             }
             BatchOp::Delete { key } => {
-                let existing = self.existing(batch.target, key)?;
+                let existing = self.replaced(batch.target, key, false)?;
                 if existing.record.is_some() {
                     let store_key = batch.target.store_key(key);
                     self.change(batch.target, store_key, existing.expiry_ms, NewValue::Delete, batch.version)?;
@@ -280,7 +280,7 @@ impl Applier<'_> {
             BatchOp::Increment { key, by } => self.increment(batch, key, *by),
             BatchOp::Append { key, value } => self.append(batch, key, value),
             BatchOp::Replace { key, value } => {
-                let existing = self.existing(batch.target, key)?;
+                let existing = self.replaced(batch.target, key, false)?;
                 self.update(batch, key, &existing, value.clone())?;
                 Ok(affected(1))
             }

@@ -59,6 +59,11 @@ pub(super) fn validate(condition: Option<&Condition>) -> Result<(), Error> {
     if let Some(Condition::ValueIs(value)) = condition { check_value(value) } else { Ok(()) }
 }
 
+/// Returns whether a condition depends on more than the version of its key.
+pub(super) fn needs_value(condition: Option<&Condition>) -> bool {
+    matches!(condition, Some(Condition::ValueIs(_)))
+}
+
 /// Returns whether a write may be applied to a key with this value.
 pub(in crate::machine) fn holds(condition: Option<&Condition>, existing: Option<&ValueRecord>) -> bool {
     match condition {

@@ -44,7 +44,7 @@ impl Applier<'_> {
         return_previous: bool,
     ) -> Outcome {
         let target = self.target(bucket)?;
-        let existing = self.existing(&target, key)?;
+        let existing = self.replaced(&target, key, return_previous || condition::needs_value(condition))?;
         let existed = existing.record.is_some();
         let applied = condition::holds(condition, existing.record.as_ref());
         if applied && existed {

@@ -20,13 +20,13 @@ use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{
     DELETE_RANGE_BYTES_MAX, DELETE_RANGE_KEYS_MAX, DELETE_STEP_BYTES_MAX, DELETE_STEP_KEYS_MAX, EMPTYINGS_KEPT_MAX,
-    REPLY_BYTES_MAX,
+    REPLY_BYTES_MAX, STEP_BYTES_MAX,
 };
 use crate::machine::applier::{Applier, Outcome, TargetBucket};
 use crate::machine::deletions::Deleted;
 use crate::machine::feed::RecentKind;
 use crate::machine::fields::{put_keys, put_optional, take_keys, take_optional};
-use crate::machine::record::{Bucket, ValueRecord, damaged};
+use crate::machine::record::{Bucket, ValueHeader, damaged};
 use crate::machine::writes::command_writer::{CommandWriter, Flags};
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
@@ -34,6 +34,7 @@ use crate::operation::typed::{Reply, Write};
 use crate::small_limits;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
+use crate::wire::format::FORMAT_WITH_STEP_BYTES;
 
 const RETURN_KEYS: u8 = 1 << 4;
 const IN_STEPS: u8 = 1 << 5;
@@ -128,6 +129,8 @@ impl Removable {
         bytes: DELETE_STEP_BYTES_MAX,
         returned_bytes: small_limits::REPLY_BYTES_MAX,
     };
+    /// A history copies each removed value, while the other buckets of the group wait.
+    const STEP_WITH_HISTORY: Removable = Removable { bytes: STEP_BYTES_MAX, ..Removable::STEP };
     const AT_ONCE: Removable =
         Removable { keys: DELETE_RANGE_KEYS_MAX, bytes: DELETE_RANGE_BYTES_MAX, returned_bytes: REPLY_BYTES_MAX };
 
@@ -164,7 +167,11 @@ impl Applier<'_> {
         {
             return self.empty_bucket(&target);
         }
-        let max = if in_steps { Removable::STEP } else { self.removable_at_once() };
+        let max = match in_steps {
+            true if target.has_history && self.format >= FORMAT_WITH_STEP_BYTES => Removable::STEP_WITH_HISTORY,
+            true => Removable::STEP,
+            false => self.removable_at_once(),
+        };
         let found = self.find_range(&target, range, return_keys, max)?;
         if found.more && !in_steps {
             return Err(max.exceeded().into());
@@ -189,10 +196,11 @@ impl Applier<'_> {
         if start >= end {
             return Ok(found);
         }
-        let (mut key_bytes, mut failed) = (0, None);
-        self.scan(&start, &end, false, &mut |store_key, value| {
+        let mut key_bytes = 0;
+        let mut failed = None;
+        self.scan_outlines(&start, &end, false, &mut |store_key, record| {
             // The prefix does not count, because its length differs between replicas.
-            found.bytes += store_key.len() - prefix_len + value.len();
+            found.bytes += store_key.len() - prefix_len + record.len;
             key_bytes += store_key.len() - prefix_len;
             let is_full = found.records.len() >= max.keys
                 || found.bytes > max.bytes
@@ -201,14 +209,15 @@ impl Applier<'_> {
                 found.more = true;
                 return ControlFlow::Break(());
             }
-            match ValueRecord::decode(value) {
-                Ok(record) => {
-                    let (expiry_ms, is_live) = (record.expiry_ms, record.lives_at(target.hidden_ms));
-                    found.records.push(FoundRecord { store_key, expiry_ms, is_live });
+            match ValueHeader::decode(record.start) {
+                Ok((header, _)) => {
+                    let store_key = Bytes::copy_from_slice(store_key);
+                    let is_live = header.lives_at(target.hidden_ms);
+                    found.records.push(FoundRecord { store_key, expiry_ms: header.expiry_ms, is_live });
                     ControlFlow::Continue(())
                 }
                 Err(error) => {
-                    failed = Some(damaged(&store_key, error));
+                    failed = Some(damaged(store_key, error));
                     ControlFlow::Break(())
                 }
             }

@@ -7,10 +7,11 @@ use bytes::Bytes;
 use crate::machine::entry::EntryCommands;
 use crate::machine::read::Catalog;
 use crate::operation::key_uses::{Effect, Reading, UsesKeys, When};
+use crate::store::Detail;
 
 impl Catalog {
-    /// Returns the keys of the store that the commands of an entry will probably read.
-    pub(crate) fn keys_read_by(&self, commands: Bytes) -> Vec<Bytes> {
+    /// Returns the keys of the store that the commands of an entry will probably read, and how much of each.
+    pub(crate) fn keys_read_by(&self, commands: Bytes) -> Vec<(Bytes, Detail)> {
         let mut store_keys = Vec::new();
         for command in EntryCommands::readable(commands) {
             let Some(bucket) = self.buckets.records.get(&command.bucket) else { continue };
@@ -26,7 +27,10 @@ impl Catalog {
                     Effect::Nothing => false,
                 };
                 if let (Some(key), true) = (key_use.keys.only(), is_read && key_use.when != When::Failure) {
-                    store_keys.push(data.key(key));
+                    let is_replaced = matches!(key_use.effect, Effect::Put { .. } | Effect::Remove);
+                    let needs_value =
+                        !is_replaced || key_use.reading == Reading::Returned || self.has_history(&command.bucket);
+                    store_keys.push((data.key(key), Detail::values_if(needs_value)));
                 }
             });
         }

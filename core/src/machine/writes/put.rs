@@ -65,7 +65,8 @@ impl Applier<'_> {
         let target = self.target(bucket)?;
         let expiry_ms = self.expiry_ms(&target, ttl_ms);
         let is_blind = condition.is_none() && !return_previous && expiry_ms.is_none();
-        let existing = if is_blind { StoredValue::default() } else { self.existing(&target, key)? };
+        let needs_value = return_previous || condition::needs_value(condition);
+        let existing = if is_blind { StoredValue::default() } else { self.replaced(&target, key, needs_value)? };
         let applied = condition::holds(condition, existing.record.as_ref());
         let version = if applied {
             self.check_history_room(&target, self.recorder.bytes)?;

@@ -1,5 +1,6 @@
 //! Tests of the storage worker, which only use its jobs and its views.
 
+mod counts;
 mod crashes;
 mod divergent_data;
 mod history;
@@ -11,6 +12,7 @@ mod persists;
 mod scans;
 mod scrubs;
 mod snapshots;
+mod steps;
 mod views;
 mod watches;
 

@@ -98,3 +98,26 @@ fn other_changes_do_not_displace_a_large_write_before_its_watcher_reads_it() {
     let StorageDone::Read { results, .. } = worker.run(watch("b", Some(Version(2)))) else { panic!("it is a read") };
     assert!(matches!(&results[0].1, Ok(Reply::Changes(found)) if !found.changes.is_empty()));
 }
+
+#[test]
+fn two_large_writes_at_once_both_stay_for_their_watcher() {
+    let mut worker = worker(MemoryStore::new()).with_changes_bytes_max(1 << 20);
+    worker.apply_next(&[create("b")]);
+    let watch = |from| {
+        let range = KeyRange::default();
+        let read =
+            ChangesRead { bucket: name("b"), range, from, waits: false, with_previous: false, bytes_max: 8 << 20 };
+        StorageJob::Read {
+            group: GROUP,
+            reads: vec![(Ticket(1), ReadOp::Changes(read.into()))],
+            now_ms: 0,
+            clock_ms: 0,
+        }
+    };
+    worker.run(watch(None));
+    for _ in 0..2 {
+        worker.apply_next(&["x", "y", "z"].map(|key| put("b", key, vec![0; 1 << 20])));
+    }
+    let StorageDone::Read { results, .. } = worker.run(watch(Some(Version(2)))) else { panic!("it is a read") };
+    assert!(matches!(&results[0].1, Ok(Reply::Changes(found)) if found.changes.len() == 6));
+}

@@ -23,7 +23,7 @@ impl BucketRights {
     fn allows_read(&self, read: &ReadOp) -> bool {
         match read {
             ReadOp::Get { key, .. } | ReadOp::KeyHistory { key, .. } => self.reads(key),
-            ReadOp::GetMany { keys, .. } | ReadOp::GetAt { keys, .. } => {
+            ReadOp::GetMany { keys, .. } | ReadOp::Outlines { keys, .. } | ReadOp::GetAt { keys, .. } => {
                 self.has_keys() && keys.iter().all(|key| self.reads(key))
             }
             ReadOp::Scan { range, .. } => self.read.covers(range) || self.reads_queue(range),
@@ -35,6 +35,7 @@ impl BucketRights {
             // The caller's node removes the counts from these replies.
             ReadOp::DescribeBucket { .. } | ReadOp::Histories { .. } => self.has_keys(),
             ReadOp::Export { .. }
+            | ReadOp::Count { .. }
             | ReadOp::Functions { .. }
             | ReadOp::Protected { .. }
             | ReadOp::Policies { .. }

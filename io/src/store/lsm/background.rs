@@ -2,6 +2,7 @@
 //! does not wait for a long compaction. All sleep while they have no work.
 
 use std::io;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, RwLock, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -86,6 +87,11 @@ impl Background {
     /// Lets a compaction thread look for work.
     pub(super) fn compact(&self) {
         self.shared.update(|compactions| compactions.is_wanted = true);
+    }
+
+    /// Returns the memory of the samples by which garbage is found.
+    pub(super) fn sample_bytes(&self) -> usize {
+        self.shared.compactor.sample_bytes.load(Ordering::Relaxed)
     }
 
     /// Returns the first failure of a flush or a compaction.

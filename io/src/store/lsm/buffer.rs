@@ -31,8 +31,8 @@ pub(super) struct Buffer {
     changes: OrdMap<Key, Option<Bytes>>,
     bytes: usize,
     deletes: usize,
-    /// Once these changes are durable, earlier versions refuse the store.
-    pub ends_downgrades: bool,
+    /// The data format that these changes record. Once they are durable, programs for earlier ones refuse the store.
+    pub new_format: Option<u16>,
 }
 
 impl Buffer {
@@ -60,6 +60,12 @@ impl Buffer {
     /// Returns by how much the buffer may grow the node's memory.
     pub(super) fn charged_bytes(&self) -> usize {
         self.bytes + self.deletes * DELETE_SURCHARGE_BYTES
+    }
+
+    /// Returns the changes of the keys in `[start, end)`.
+    pub(super) fn range(&self, start: &[u8], end: &[u8]) -> impl DoubleEndedIterator<Item = (&[u8], &Option<Bytes>)> {
+        let changes = self.changes.range::<_, [u8]>((Bound::Included(start), Bound::Excluded(end.max(start))));
+        changes.map(|(key, change)| (&key[..], change))
     }
 
     /// Returns all changes in the order of their keys.
@@ -100,8 +106,7 @@ impl<R: Read> Read for Layered<'_, R> {
         let Some(buffer) = buffer.filter(|buffer| start < end && !buffer.changes.is_empty()) else {
             return below.scan_borrowed(start, end, reverse, visit);
         };
-        let changes = buffer.changes.range::<_, [u8]>((Bound::Included(start), Bound::Excluded(end)));
-        let changes = changes.map(|(key, change)| (&key[..], change));
+        let changes = buffer.range(start, end);
         match reverse {
             true => scan_borrowed_with_changes(below, changes.rev(), (start, end), reverse, visit),
             false => scan_borrowed_with_changes(below, changes, (start, end), reverse, visit),

@@ -9,7 +9,7 @@
 //! value that may be newer, and adds none that may have changed since.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use drey_core::internal::is_history;
@@ -19,6 +19,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::buffer::Key;
 use super::prefetch::prefetch;
+use super::tree::locked;
 
 /// About the memory that a pair needs in addition to its key and value.
 const PAIR_OVERHEAD_BYTES: usize = 150;
@@ -27,6 +28,8 @@ const PAIR_BYTES_TYPICAL: usize = 512;
 /// The cache has parts of at least this size, each with its own lock.
 const PART_BYTES_MIN: usize = 4 << 20;
 const PARTS_MAX: usize = 512;
+/// The cache keeps this fraction of its maximum, however much room it leaves.
+const CAPACITY_PER_MINIMUM: usize = 16;
 /// A larger value of a new key is cached only once it is read, so that a bulk load does not fill the cache.
 const NEW_VALUE_BYTES_MAX: usize = 2 << 10;
 /// The keys of one stripe count as changed together. They are all in one part.
@@ -42,6 +45,7 @@ pub(super) struct ValueCache {
 
 struct Shared {
     parts: Box<[Mutex<Part>]>,
+    bytes_max: usize,
     handles: AtomicU64,
 }
 
@@ -61,7 +65,11 @@ impl ValueCache {
         let part_bytes = bytes_max / parts;
         let part =
             |_| Mutex::new(Part::with_weighter(part_bytes / PAIR_BYTES_TYPICAL, part_bytes as u64, MemoryWeighter));
-        ValueCache::of(Arc::new(Shared { parts: (0..parts).map(part).collect(), handles: AtomicU64::new(0) }))
+        ValueCache::of(Arc::new(Shared {
+            parts: (0..parts).map(part).collect(),
+            bytes_max,
+            handles: AtomicU64::new(0),
+        }))
     }
 
     /// Returns the access of another handle.
@@ -115,10 +123,22 @@ impl ValueCache {
         }
     }
 
+    /// Returns the memory of all cached pairs.
+    pub(super) fn bytes(&self) -> usize {
+        self.shared.parts.iter().map(|part| locked(part).weight() as usize).sum()
+    }
+
+    /// Lets the cache take so much less than its maximum, or at least a small part of that.
+    pub(super) fn leave_room_for(&self, bytes: usize) {
+        let Shared { parts, bytes_max, .. } = &*self.shared;
+        let capacity = bytes_max.saturating_sub(bytes).max(bytes_max / CAPACITY_PER_MINIMUM);
+        parts.iter().for_each(|part| locked(part).set_capacity((capacity / parts.len()) as u64));
+    }
+
     fn part_and_stripe(&self, key: &[u8]) -> (MutexGuard<'_, Part>, &AtomicU64) {
         let stripe = xxh3_64(key) as usize % STRIPES;
         let part = &self.shared.parts[stripe % self.shared.parts.len()];
-        (part.lock().unwrap_or_else(PoisonError::into_inner), &self.changed[stripe])
+        (locked(part), &self.changed[stripe])
     }
 }
 

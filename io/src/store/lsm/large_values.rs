@@ -4,7 +4,7 @@
 //! many megabytes would slow every read of the keys around it, and of the missing keys before it.
 //!
 //! ```text
-//! key                                   the stub: MARK | length u64
+//! key                                   the stub: MARK | length u64 | header of the value, since format 19
 //! PREFIX | 'k' | hash of the key        parts u32 | key, so that a start finds the large values
 //! PREFIX | 'p' | hash of the key | n    part n of the value
 //! ```
@@ -14,7 +14,10 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drey_core::internal::{Detail, Outline, VisitOutline, header_len};
 use drey_core::store::{StoreError, Visit, WriteSet};
+use drey_core::wire::format::FORMAT_WITH_OUTLINES;
+use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
 
 /// Data before format 17 has no larger value, so earlier versions can still read a store with only that.
@@ -25,7 +28,22 @@ const MARK: &[u8] = b"\xff\xff\xff\xffvalue in parts";
 
 /// The records of a handle or a view, as they are stored.
 pub(super) trait Records {
-    fn scan_stored(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError>;
+    /// With [`Detail::Outlines`], any large value may be a stub.
+    fn scan_stored(
+        &self,
+        range: (&[u8], &[u8]),
+        reverse: bool,
+        detail: Detail,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError>;
+
+    /// Returns the outline of the value that a stored one stands for.
+    fn outline(&self, key: &[u8], stored: Option<Bytes>) -> Result<Option<Outline>, StoreError> {
+        match stored.as_ref().and_then(|stored| Some((stored, outline_in_stub(stored)?))) {
+            Some((stub, Outline { start, len })) => Ok(Some(Outline { start: stub.slice_ref(start), len })),
+            None => Ok(self.whole(key, stored)?.map(Outline::whole)),
+        }
+    }
 
     /// Returns the value that a stored one stands for.
     fn whole(&self, key: &[u8], stored: Option<Bytes>) -> Result<Option<Bytes>, StoreError> {
@@ -40,7 +58,8 @@ pub(super) trait Records {
         let len = len_in_stub(stub).ok_or_else(damaged)?;
         let (mut value, hash) = (Vec::new(), xxh3_128(key));
         value.try_reserve_exact(len).map_err(|error| StoreError::Failed(error.to_string()))?;
-        self.scan_stored(&part_key(hash, 0), &part_key(hash, len.div_ceil(PART_BYTES)), false, &mut |_, part| {
+        let end = part_key(hash, len.div_ceil(PART_BYTES));
+        self.scan_stored((&part_key(hash, 0), &end), false, Detail::Values, &mut |_, part| {
             value.extend_from_slice(part);
             ControlFlow::Continue(())
         })?;
@@ -49,20 +68,54 @@ pub(super) trait Records {
 
     /// Visits keys with their whole values.
     fn scan_whole(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
-        let (may_have_parts, mut outcome) = (end > PREFIX, Ok(()));
-        self.scan_stored(start, end, reverse, &mut |key, stored| match stored {
-            _ if may_have_parts && is_reserved(key) => ControlFlow::Continue(()),
-            stub if is_stub(stub) => match self.join(key, stub) {
-                Ok(value) => visit(key, &value),
+        self.scan_in((start, end), reverse, Detail::Values, &mut |key, whole| visit(key, whole.start))
+    }
+
+    /// Visits keys with at least so much of their values.
+    #[inline]
+    fn scan_in(
+        &self,
+        range: (&[u8], &[u8]),
+        reverse: bool,
+        detail: Detail,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        let may_have_parts = range.1 > PREFIX;
+        let mut outcome = Ok(());
+        self.scan_stored(range, reverse, detail, &mut |key, stored| {
+            if may_have_parts && is_reserved(key) {
+                return ControlFlow::Continue(());
+            }
+            if !is_stub(stored) {
+                return visit(key, Outline::whole(stored));
+            }
+            if let (Detail::Outlines, Some(outline)) = (detail, outline_in_stub(stored)) {
+                return visit(key, outline);
+            }
+            match self.join(key, stored) {
+                Ok(value) => visit(key, Outline::whole(&value)),
                 Err(error) => {
                     outcome = Err(error);
                     ControlFlow::Break(())
                 }
-            },
-            value => visit(key, value),
+            }
         })?;
         outcome
     }
+}
+
+/// Returns the stub of a value with this outline.
+pub(super) fn stub_of(Outline { start, len }: Outline<&[u8]>) -> SmallVec<[u8; 96]> {
+    let mut stub = SmallVec::from_slice(MARK);
+    stub.extend_from_slice(&(len as u64).to_le_bytes());
+    stub.extend_from_slice(start);
+    stub
+}
+
+/// Returns the outline that a stub has, unless it is of an earlier format.
+fn outline_in_stub(stored: &[u8]) -> Option<Outline<&[u8]>> {
+    let start = stored.strip_prefix(MARK)?.get(size_of::<u64>()..)?;
+    if start.is_empty() { None } else { Some(Outline { start, len: len_in_stub(stored)? }) }
 }
 
 #[inline]
@@ -76,7 +129,7 @@ pub(super) fn whole_len(stored: &[u8]) -> usize {
 }
 
 fn len_in_stub(stored: &[u8]) -> Option<usize> {
-    Some(u64::from_le_bytes(stored.strip_prefix(MARK)?.try_into().ok()?) as usize)
+    Some(u64::from_le_bytes(*stored.strip_prefix(MARK)?.first_chunk()?) as usize)
 }
 
 pub(super) fn is_reserved(key: &[u8]) -> bool {
@@ -94,10 +147,15 @@ pub(super) struct LargeValues(BTreeMap<Bytes, usize>);
 impl LargeValues {
     pub(super) fn load(records: &impl Records) -> Result<LargeValues, StoreError> {
         let (mut keys, mut large) = (Vec::new(), LargeValues::default());
-        records.scan_stored(&[PREFIX, b"k"].concat(), &[PREFIX, b"l"].concat(), false, &mut |_, listed| {
-            keys.push(Bytes::copy_from_slice(listed));
-            ControlFlow::Continue(())
-        })?;
+        records.scan_stored(
+            (&[PREFIX, b"k"].concat(), &[PREFIX, b"l"].concat()),
+            false,
+            Detail::Values,
+            &mut |_, listed| {
+                keys.push(Bytes::copy_from_slice(listed));
+                ControlFlow::Continue(())
+            },
+        )?;
         for listed in keys {
             let damaged = || StoreError::Damaged("the list of large values has a bad entry".to_owned());
             let parts = u32::from_le_bytes(*listed.first_chunk().ok_or_else(damaged)?);
@@ -106,8 +164,13 @@ impl LargeValues {
         Ok(large)
     }
 
-    /// Turns changes of values into those of records.
-    pub(super) fn split(&mut self, writes: &mut WriteSet) {
+    /// Returns about the memory that the keys take.
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.0.keys().map(|key| 2 * size_of::<(Bytes, usize)>() + key.len()).sum()
+    }
+
+    /// Turns changes of values into those of records, which all programs for `format` can read.
+    pub(super) fn split(&mut self, writes: &mut WriteSet, format: u16) {
         let mut records = Vec::new();
         for (key, change) in &mut writes.changes {
             let value = change.take_if(|value| value.len() > WHOLE_BYTES_MAX || is_stub(value));
@@ -122,7 +185,8 @@ impl LargeValues {
             if let Some(value) = value {
                 let of_part = |(part, bytes)| (part_key(hash, part), Some(value.slice_ref(bytes)));
                 records.extend(value.chunks(PART_BYTES).enumerate().map(of_part));
-                *change = Some([MARK, &(value.len() as u64).to_le_bytes()].concat().into());
+                let header = if format >= FORMAT_WITH_OUTLINES { header_len(key, &value) } else { 0 };
+                *change = Some(Bytes::copy_from_slice(&stub_of(Outline { start: &value[..header], len: value.len() })));
                 self.0.insert(Bytes::copy_from_slice(key), parts);
             }
         }
@@ -148,7 +212,7 @@ mod tests {
             count += 1;
             ControlFlow::Continue(())
         };
-        store.scan_stored(b"", &[0xff; 9], false, &mut visit).unwrap();
+        store.scan_stored((b"", &[0xff; 9]), false, Detail::Values, &mut visit).unwrap();
         count
     }
 

@@ -63,6 +63,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drey_core::internal::{Detail, Outline, StoreMemory, VisitOutline};
 use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
 
 use background::Background;
@@ -86,6 +87,8 @@ use super::scan_copies;
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
 /// The log needs up to a block for a batch, in addition to its changes.
 const BATCH_BYTES: usize = drey_core::log::BLOCK_BYTES;
+/// While a view shares a buffer, a change copies the nodes on the way to its key. They have up to this size.
+const COPIED_PATH_BYTES: usize = 8 << 10;
 /// A get that takes longer has not found its blocks in the page cache.
 const DISK_WAIT_MIN: Duration = Duration::from_micros(60);
 /// A flush with pauses cannot keep up with a buffer that fills faster than this.
@@ -151,6 +154,8 @@ pub struct LsmStore {
     large_values: Option<LargeValues>,
     /// The number of batches so far.
     batch: u64,
+    /// An upper bound of the memory that all changes so far have allocated in buffers.
+    churn_bytes: u64,
     waits_for_disk: Cell<u64>,
 }
 
@@ -199,6 +204,7 @@ impl LsmStore {
             learned: Arc::new(Learned { values, gaps: Gaps::default() }),
             large_values: None,
             batch: 0,
+            churn_bytes: 0,
             waits_for_disk: Cell::new(0),
         }
     }
@@ -212,6 +218,17 @@ impl LsmStore {
         self.tree.budget().note_use();
         let buffered = || self.buffer.get(key).or_else(|| self.flush.as_ref()?.buffer().get(key));
         self.learned.values.get(key, self.batch).or_else(buffered)
+    }
+
+    fn record(&self, key: &[u8], detail: Detail) -> Result<Option<Bytes>, StoreError> {
+        if let Some(known) = self.record_in_memory(key) {
+            return Ok(known);
+        }
+        let began = Instant::now();
+        let record = self.tree.latest(detail).get(key)?;
+        self.waits_for_disk.update(|waits| waits + u64::from(began.elapsed() >= DISK_WAIT_MIN));
+        self.learned.note(key, &record, detail, self.batch);
+        Ok(record)
     }
 
     /// Begins to flush the buffer, unless it is empty. Waits for the previous flush first.
@@ -268,23 +285,37 @@ impl LsmStore {
 }
 
 impl Records for LsmStore {
-    fn scan_stored(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
+    fn scan_stored(
+        &self,
+        range: (&[u8], &[u8]),
+        reverse: bool,
+        detail: Detail,
+        visit: Visit<'_>,
+    ) -> Result<(), StoreError> {
         self.tree.budget().note_use();
-        let layers = Layered(Some(&self.buffer), Layered(self.flush.as_ref().map(Flush::buffer), self.tree.latest()));
-        self.learned.gaps.scan((&layers, self.batch), (start, end), reverse, visit)
+        let layers =
+            Layered(Some(&self.buffer), Layered(self.flush.as_ref().map(Flush::buffer), self.tree.latest(detail)));
+        self.learned.gaps.scan((&layers, self.batch), range, reverse, visit)
     }
 }
 
 impl Read for LsmStore {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        if let Some(known) = self.record_in_memory(key) {
-            return self.whole(key, known);
-        }
-        let began = Instant::now();
-        let value = self.tree.latest().get(key)?;
-        self.waits_for_disk.update(|waits| waits + u64::from(began.elapsed() >= DISK_WAIT_MIN));
-        self.learned.values.insert(key, value.clone(), self.batch);
-        self.whole(key, value)
+        self.whole(key, self.record(key, Detail::Values)?)
+    }
+
+    fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
+        self.outline(key, self.record(key, Detail::Outlines)?)
+    }
+
+    fn scan_outlines(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+        visit: VisitOutline<'_>,
+    ) -> Result<(), StoreError> {
+        self.scan_in((start, end), reverse, Detail::Outlines, visit)
     }
 
     fn scan(
@@ -316,6 +347,7 @@ impl Store for LsmStore {
             tree: self.tree.view(),
             learned: Arc::clone(&self.learned),
             batch: self.batch,
+            churn_bytes: Some(self.churn_bytes),
         }
     }
 
@@ -327,12 +359,14 @@ impl Store for LsmStore {
             return Err(StoreError::Failed(format!("a key of {} bytes cannot be kept", key.len())));
         }
         let large_values = self.large_values.take().map_or_else(|| LargeValues::load(self), Ok)?;
-        self.large_values.insert(large_values).split(&mut writes);
+        self.large_values.insert(large_values).split(&mut writes, self.tree.format());
         self.written_bytes += BATCH_BYTES;
         self.batch += 1;
         self.learned.gaps.note(&writes, self.batch);
         for (key, change) in writes.changes {
-            self.written_bytes += key.len() + change.as_ref().map_or(0, Bytes::len);
+            let bytes = key.len() + change.as_ref().map_or(0, Bytes::len);
+            self.written_bytes += bytes;
+            self.churn_bytes += (bytes + COPIED_PATH_BYTES) as u64;
             self.learned.values.change(&key, change.as_ref(), self.batch);
             self.buffer.insert(&key, change);
             self.buffer_since.get_or_insert_with(Instant::now);
@@ -387,13 +421,22 @@ impl Store for LsmStore {
     }
 
     fn note_format(&mut self, format: u16) {
-        if format < separation::FIRST_FORMAT || self.tree.separates_values() {
+        if format < separation::FIRST_FORMAT || format <= self.tree.format() {
             return;
         }
         if self.buffer_since.is_some() {
-            self.buffer.ends_downgrades = true;
+            self.buffer.new_format = Some(format);
         } else if self.flush.is_none() {
-            self.tree.begin_to_separate_values();
+            self.tree.raise_format(format);
+        }
+    }
+
+    fn memory(&self) -> StoreMemory {
+        let (block_bytes, table_bytes) = self.tree.memory_bytes();
+        StoreMemory {
+            own_bytes: self.buffered_bytes() + self.large_values.as_ref().map_or(0, LargeValues::memory_bytes),
+            cache_bytes: block_bytes + self.learned.values.bytes(),
+            index_bytes: table_bytes + self.background.sample_bytes(),
         }
     }
 
@@ -401,10 +444,12 @@ impl Store for LsmStore {
         self.poll()?;
         self.tree.note_maintained();
         self.learned.gaps.age();
+        // The indexes grow with the data, and take their memory from the cache.
+        self.learned.values.leave_room_for(self.memory().index_bytes);
         // This deletes the tables of views that have closed, and looks for garbage.
         self.background.compact();
         // A delete frees space only after its flush, and other handles wait for a new format.
-        let is_urgent = self.tree.space().is_low() || self.buffer.ends_downgrades;
+        let is_urgent = self.tree.space().is_low() || self.buffer.new_format.is_some();
         let age_max = if is_urgent { Duration::ZERO } else { self.options.buffer_age };
         self.adapt_buffer();
         let is_due = self.flush.is_none() && self.buffer_since.is_some_and(|since| since.elapsed() >= age_max);

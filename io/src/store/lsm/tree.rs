@@ -5,12 +5,12 @@
 
 use std::io;
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::internal::is_read_before_format;
+use drey_core::internal::{Detail, is_read_before_format};
 use drey_core::store::{Read, StoreError, Visit};
 
 use super::buffer::Buffer;
@@ -20,6 +20,7 @@ use super::disk_budget::DiskBudget;
 use super::error::{failed, failed_at};
 use super::hidden_api::{Entry, Table, TableFiles};
 use super::manifest::Manifest;
+use super::separation;
 use super::throttle::Throttle;
 use super::version::{Claim, Edit, Version};
 use super::writer::{Output, OutputOptions};
@@ -54,7 +55,8 @@ pub(super) struct Tree {
     /// The time of the last large flush.
     busy_at: Mutex<Option<Instant>>,
     is_maintained: AtomicBool,
-    separates_values: AtomicBool,
+    /// The data format that the tables have recorded, as far as it is known.
+    format: AtomicU16,
     _lock: LockedFile,
 }
 
@@ -94,7 +96,7 @@ impl Tree {
             changes: AtomicU64::new(0),
             busy_at: Mutex::default(),
             is_maintained: AtomicBool::new(false),
-            separates_values: AtomicBool::new(false),
+            format: AtomicU16::new(0),
             _lock: lock,
         })
     }
@@ -120,8 +122,8 @@ impl Tree {
     }
 
     /// Returns a reader of the present data.
-    pub(super) fn latest(&self) -> Reader<'_> {
-        Reader { tree: self, version: self.version() }
+    pub(super) fn latest(&self, detail: Detail) -> Reader<'_> {
+        Reader { tree: self, version: self.version(), detail }
     }
 
     /// Returns a view of the present data.
@@ -164,13 +166,18 @@ impl Tree {
         self.is_maintained.load(Ordering::Relaxed)
     }
 
-    /// Lets all later flushes and compactions [separate](super::separation) large values.
-    pub(super) fn begin_to_separate_values(&self) {
-        self.separates_values.store(true, Ordering::Relaxed);
+    /// Lets all later writes use this format, for example to [separate](super::separation) large values.
+    pub(super) fn raise_format(&self, format: u16) {
+        self.format.fetch_max(format, Ordering::Relaxed);
     }
 
-    pub(super) fn separates_values(&self) -> bool {
-        self.separates_values.load(Ordering::Relaxed)
+    pub(super) fn format(&self) -> u16 {
+        self.format.load(Ordering::Relaxed)
+    }
+
+    /// Returns the memory of the cached blocks, and that which the open tables take in any case.
+    pub(super) fn memory_bytes(&self) -> (usize, usize) {
+        (self.files.cached_bytes(), self.version().tables().map(|(_, table)| table.memory_bytes()).sum())
     }
 
     /// Returns why a buffer cannot be flushed now, if so.
@@ -184,9 +191,7 @@ impl Tree {
     /// Adds all changes of a buffer, atomically and durably. Buffers that are flushed at the same time share no key.
     pub(super) fn flush(&self, buffer: &Buffer) -> Result<(), StoreError> {
         self.write_buffer(buffer).and_then(|edit| self.install(edit, None)).map_err(|error| self.failed(error))?;
-        if buffer.ends_downgrades {
-            self.begin_to_separate_values();
-        }
+        self.raise_format(buffer.new_format.unwrap_or_default());
         Ok(())
     }
 
@@ -219,7 +224,8 @@ impl Tree {
     }
 
     pub(super) fn output(&self, options: OutputOptions) -> Output<'_> {
-        Output::new(&self.files, options, self.separates_values().then(|| self.next_seqno()))
+        let format = self.format();
+        Output::new(&self.files, options, (format >= separation::FIRST_FORMAT).then(|| self.next_seqno()), format)
     }
 
     fn next_seqno(&self) -> u64 {
@@ -280,6 +286,7 @@ pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 /// Keeps one state of the data readable.
+#[derive(Clone)]
 pub(super) struct TreeView {
     state: Arc<State>,
     tree: Arc<Tree>,
@@ -290,21 +297,22 @@ impl TreeView {
         self.tree.budget().note_use();
     }
 
-    pub(super) fn reader(&self) -> Reader<'_> {
-        Reader { tree: &self.tree, version: Arc::clone(&locked(&self.state)) }
+    pub(super) fn reader(&self, detail: Detail) -> Reader<'_> {
+        Reader { tree: &self.tree, version: Arc::clone(&locked(&self.state)), detail }
     }
 }
 
-/// Reads one version of the tree.
+/// Reads one version of the tree. With [`Detail::Outlines`], it returns a [stub](super::large_values) in the place of a
+/// separated value.
 pub(super) struct Reader<'a> {
     tree: &'a Tree,
     version: Arc<Version>,
+    detail: Detail,
 }
 
 impl Read for Reader<'_> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let entry = self.version.get(key).map_err(|error| self.tree.failed(error))?;
-        Ok(entry.map(|entry| Bytes::copy_from_slice(entry.value())))
+        self.version.get(key, self.detail).map_err(|error| self.tree.failed(error))
     }
 
     fn scan(
@@ -318,6 +326,6 @@ impl Read for Reader<'_> {
     }
 
     fn scan_borrowed(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<(), StoreError> {
-        self.version.scan(start, end, reverse, visit).map_err(|error| self.tree.failed(error))
+        self.version.scan((start, end), reverse, self.detail, visit).map_err(|error| self.tree.failed(error))
     }
 }

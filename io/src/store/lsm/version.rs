@@ -4,12 +4,15 @@
 //! until it rests on one that it overlaps, so data that is written in the order of its keys goes straight to the bottom.
 
 use std::collections::HashSet;
-use std::ops::{ControlFlow, RangeInclusive};
+use std::ops::RangeInclusive;
 
+use bytes::Bytes;
+use drey_core::internal::Detail;
 use drey_core::store::Visit;
 use lsm_tree::Result;
 
 use super::hidden_api::{self, Entry, Run, Table};
+use super::large_values::stub_of;
 use super::separation;
 
 /// The runs of a tree, the oldest first. The place of a run is its height.
@@ -84,41 +87,46 @@ impl Version {
         self.runs.iter().enumerate().flat_map(|(height, run)| run.iter().map(move |table| (height, table)))
     }
 
-    /// Returns the entry with the value of a key.
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Entry>> {
-        match newest(&self.runs, key)? {
-            Some(entry) if entry.is_pointer() => separation::resolve(self, &entry).map(Some),
-            found => Ok(found.filter(|entry| !entry.is_tombstone())),
-        }
+    /// Returns the value of a key, or its stub if that has enough detail.
+    pub(super) fn get(&self, key: &[u8], detail: Detail) -> Result<Option<Bytes>> {
+        let Some(entry) = newest(&self.runs, key)?.filter(|entry| !entry.is_tombstone()) else { return Ok(None) };
+        self.with_value(&entry, detail, Bytes::copy_from_slice).map(Some)
     }
 
-    pub(super) fn scan(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<()> {
+    fn with_value<T>(&self, entry: &Entry, detail: Detail, take: impl FnOnce(&[u8]) -> T) -> Result<T> {
+        if !entry.is_pointer() {
+            return Ok(take(entry.value()));
+        }
+        Ok(match (detail, separation::outline(entry)) {
+            (Detail::Outlines, Some(outline)) => take(&stub_of(outline)),
+            _ => take(separation::resolve(self, entry)?.value()),
+        })
+    }
+
+    pub(super) fn scan(
+        &self,
+        (start, end): (&[u8], &[u8]),
+        reverse: bool,
+        detail: Detail,
+        visit: Visit<'_>,
+    ) -> Result<()> {
         let mut ranges = separation::around_values(start, end);
         if reverse {
             ranges.reverse();
         }
-        for (start, end) in ranges {
-            if start < end && self.scan_range(start, end, reverse, visit)?.is_break() {
-                break;
+        for (start, end) in ranges.into_iter().filter(|(start, end)| start < end) {
+            let runs = self.runs.iter().map(|run| overlapping(run, start, end));
+            let mut entries = hidden_api::merged_range(runs, start, end);
+            while let Some(entry) = if reverse { entries.next_back() } else { entries.next() } {
+                let entry = entry?;
+                if !entry.is_tombstone()
+                    && self.with_value(&entry, detail, |value| visit(entry.key(), value))?.is_break()
+                {
+                    return Ok(());
+                }
             }
         }
         Ok(())
-    }
-
-    fn scan_range(&self, start: &[u8], end: &[u8], reverse: bool, visit: Visit<'_>) -> Result<ControlFlow<()>> {
-        let runs = self.runs.iter().map(|run| overlapping(run, start, end));
-        let mut entries = hidden_api::merged_range(runs, start, end);
-        while let Some(entry) = if reverse { entries.next_back() } else { entries.next() } {
-            let flow = match entry? {
-                entry if entry.is_tombstone() => continue,
-                entry if entry.is_pointer() => visit(entry.key(), separation::resolve(self, &entry)?.value()),
-                entry => visit(entry.key(), entry.value()),
-            };
-            if flow.is_break() {
-                return Ok(flow);
-            }
-        }
-        Ok(ControlFlow::Continue(()))
     }
 
     /// Returns the version after an edit, while other compactions have these claims.

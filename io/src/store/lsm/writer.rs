@@ -22,6 +22,11 @@ pub(super) const BLOCK_BYTES: usize = 4 << 10;
 const MEASURE_EVERY_BYTES: usize = 64 << 10;
 /// The index of a table stays in memory until the table ends. So it ends early if its blocks shrink more than this.
 const COMPRESSION_RATIO_MAX: u64 = 4;
+/// The last key of each partition of an index stays in memory as long as its table exists. So a partition has room for
+/// this many keys, however long they are.
+const KEYS_PER_PARTITION: usize = 64;
+/// A table ends early after this many bytes of keys that are much too long for its partitions.
+const LONG_KEY_BYTES_MAX: usize = 64 << 10;
 /// This many bytes of values show whether a stretch is worth compressing.
 const SAMPLE_BYTES: usize = 16 * BLOCK_BYTES;
 
@@ -42,20 +47,28 @@ pub(super) struct Output<'a> {
     keys: RunWriter<'a>,
     /// The writer of the separated values, if the tree has any.
     values: Option<RunWriter<'a>>,
+    /// The data format that the store has recorded.
+    format: u16,
 }
 
 impl<'a> Output<'a> {
     /// Large values are separated if they get a `value_number`.
-    pub(super) fn new(files: &'a TableFiles, options: OutputOptions, value_number: Option<u64>) -> Output<'a> {
+    pub(super) fn new(
+        files: &'a TableFiles,
+        options: OutputOptions,
+        value_number: Option<u64>,
+        format: u16,
+    ) -> Output<'a> {
         Output {
             keys: RunWriter::new(files, options),
             values: value_number.map(|seqno| RunWriter::new(files, OutputOptions { seqno, ..options })),
+            format,
         }
     }
 
     pub(super) fn add(&mut self, entry: Entry) -> Result<()> {
         let Some(values) = &mut self.values else { return self.keys.add(entry) };
-        let (entry, value) = separation::split(entry, values.options.seqno);
+        let (entry, value) = separation::split(entry, values.options.seqno, self.format);
         value.map_or(Ok(()), |value| values.add(value))?;
         self.keys.add(entry)
     }
@@ -128,6 +141,9 @@ impl<'a> RunWriter<'a> {
     }
 
     fn write(&mut self, entry: Entry) -> Result<()> {
+        if self.open.as_ref().is_some_and(|table| table.is_outgrown_by(entry.key())) {
+            self.end_table()?;
+        }
         let table = match &mut self.open {
             Some(table) => table,
             None => {
@@ -135,6 +151,7 @@ impl<'a> RunWriter<'a> {
                     is_compressed: self.options.may_compress && !self.stretch.is_incompressible,
                     // Nothing looks for a separated value that does not exist.
                     has_filter: separation::owner(entry.key()).is_none(),
+                    partition_bytes: partition_bytes_for(entry.key()),
                 };
                 self.open.insert(OpenTable::create(self.files, options)?)
             }
@@ -168,6 +185,11 @@ impl<'a> RunWriter<'a> {
     }
 }
 
+/// Returns the size of a partition of the index, for a table with keys like this one.
+fn partition_bytes_for(key: &[u8]) -> usize {
+    (KEYS_PER_PARTITION * key.len()).max(BLOCK_BYTES)
+}
+
 /// Returns whether compression saves an eighth of the values. Encrypted or compressed values would only cost time.
 fn is_compressible(entries: &[Entry]) -> bool {
     let values = entries.iter().filter(|entry| !entry.is_pointer());
@@ -184,6 +206,9 @@ struct OpenTable {
     unmeasured_bytes: usize,
     /// The size of the entries, of which each counts as at most a block.
     indexed_bytes: u64,
+    partition_bytes: usize,
+    /// The size of the keys that are much too long for its partitions.
+    long_key_bytes: usize,
     unfinished: UnfinishedFile,
 }
 
@@ -197,11 +222,25 @@ impl OpenTable {
             file_bytes: 0,
             unmeasured_bytes: 0,
             indexed_bytes: 0,
+            partition_bytes: options.partition_bytes,
+            long_key_bytes: 0,
             unfinished,
         })
     }
 
+    fn is_long(&self, key: &[u8]) -> bool {
+        partition_bytes_for(key) > 4 * self.partition_bytes
+    }
+
+    /// Returns whether the next key should begin a table with larger partitions.
+    fn is_outgrown_by(&self, key: &[u8]) -> bool {
+        self.long_key_bytes >= LONG_KEY_BYTES_MAX && self.is_long(key)
+    }
+
     fn write(&mut self, entry: Entry, keeps_queue_short: bool) -> Result<()> {
+        if self.is_long(entry.key()) {
+            self.long_key_bytes += entry.key().len();
+        }
         self.unmeasured_bytes += entry.bytes();
         self.indexed_bytes += entry.bytes().min(BLOCK_BYTES) as u64;
         self.writer.write(entry)?;

@@ -60,7 +60,9 @@ pub(crate) async fn get(keyspace: Keyspace<'_>, request: NameRequest) -> Served<
 }
 
 pub(crate) async fn list(keyspace: Keyspace<'_>, _: EmptyRequest) -> Served<UsersResponse> {
-    let users = keyspace.call.administration().await?.users().users().map(|user| user.name.clone()).collect();
+    let administration = keyspace.call.administration().await?;
+    let names = || administration.users().users().map(|user| user.name.clone());
+    let users = drey_service::internal::reserved_list(keyspace.call, names, String::len).await?;
     Ok(UsersResponse { header: local_header(keyspace).await?, users })
 }
 

@@ -62,8 +62,7 @@ fn usage(arguments: &[Bytes], found: &[Option<Entry>]) -> Result<Value, Refusal>
         [_, _, option, count] if is(option, "SAMPLES") && integer(count)? >= 0 => {}
         _ => return Err(Refusal::SYNTAX),
     }
-    Ok(found[0].as_ref().map_or(Value::Null, |entry| {
-        let value_bytes = entry.collection().map_or(entry.value.len() as u64, |summary| summary.bytes);
-        Value::Integer((entry.key.len() as u64 + value_bytes) as i64)
-    }))
+    Ok(found[0]
+        .as_ref()
+        .map_or(Value::Null, |entry| Value::Integer((entry.key.len() as u64 + entry.value_bytes()) as i64)))
 }

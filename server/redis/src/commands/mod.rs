@@ -302,6 +302,12 @@ impl Command {
         !matches!(self.name, "EXISTS" | "TOUCH")
     }
 
+    /// Returns whether the command is an [`Action::Read`] that needs no more of a value than its type and its size.
+    pub(crate) fn reads_outlines(&self) -> bool {
+        matches!(self.name, "TYPE" | "STRLEN" | "MEMORY" | "TTL" | "PTTL" | "EXPIRETIME" | "PEXPIRETIME")
+            || !self.needs_values()
+    }
+
     /// Returns whether the command is an [`Action::Read`] that only strings have.
     pub(crate) fn reads_strings(&self) -> bool {
         matches!(self.name, "GET" | "MGET" | "STRLEN" | "GETRANGE" | "SUBSTR")

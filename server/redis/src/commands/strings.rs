@@ -111,7 +111,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.2.0",
         "Returns the length of a value in bytes.",
         Keys::First(1),
-        Action::Read(|_, found| Ok(Value::Integer(bytes_of(&found[0]).len() as i64))),
+        Action::Read(|_, found| Ok(Value::Integer(found[0].as_ref().map_or(0, Entry::value_bytes) as i64))),
     ),
     Command::new(
         "GETRANGE",

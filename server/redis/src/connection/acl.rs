@@ -9,9 +9,10 @@ use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_core::system::Identities;
 use drey_io::runtime;
+use drey_service::Call;
 use drey_service::internal::acl::{self, Description};
+use drey_service::internal::checked_list;
 use drey_service::internal::programs::Denial;
-use drey_service::{Call, TimeSlice};
 
 use super::session::authenticate;
 use crate::access;
@@ -124,17 +125,8 @@ async fn list(call: &Call, show: impl Fn(&Identities, &Arc<User>) -> Value) -> R
     let identities = administration.users();
     let mut users: Vec<_> = identities.users().cloned().chain(anonymous(identities)).collect();
     users.indirect_sort_by(|one, other| one.name.cmp(&other.name));
-    let mut lines = Vec::new();
-    let mut bytes = 0;
-    let mut slice = TimeSlice::begin();
-    for user in &users {
-        let line = show(identities, user);
-        bytes += line.bytes();
-        call.check_reply_size(bytes)?;
-        lines.push(line);
-        slice.yield_if_used().await;
-    }
-    Ok(Value::Array(lines))
+    let lines = || users.iter().map(|user| show(identities, user));
+    Ok(Value::Array(checked_list(call, lines, Value::bytes, |bytes| call.check_reply_size(bytes)).await?))
 }
 
 /// An administrator in database 0 asks about the user's own database 0.

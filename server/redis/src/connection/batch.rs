@@ -179,10 +179,13 @@ async fn read(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Value>>, Error
         return Err(refusal.of_transaction());
     }
     let count = wanted.len();
+    let reads_outlines = invocations.iter().all(|one| one.command.reads_outlines());
     let found = match <[Key; 1]>::try_from(wanted) {
+        Ok([key]) if reads_outlines => kv::outlines(call, bucket.clone(), vec![key]).await,
         Ok([key]) => kv::find(call, ReadMode::Linearizable, bucket.clone(), key).await.map(|entry| vec![entry]),
         Err(keys) if keys.is_empty() => Ok(Vec::new()),
         Err(keys) if keys.len() > GET_MANY_KEYS_MAX => return Ok(None),
+        Err(keys) if reads_outlines => kv::outlines(call, bucket.clone(), keys).await,
         Err(keys) => kv::get_many(call, ReadMode::Linearizable, bucket.clone(), keys).await,
     };
     let found = match found {

@@ -14,11 +14,14 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use drey_core::Error;
 use drey_io::internal::ReadTime;
+use drey_io::runtime;
 use drey_service::budgets::{Held, Resource};
+use drey_service::internal::ABANDONED_AFTER;
 use drey_service::{AnyBackend, Call, Duplex, Outgoing, Socket};
 use futures_lite::{AsyncRead, AsyncWrite};
 
@@ -32,6 +35,9 @@ const COLLECTED_BYTES_MAX: usize = 16 << 10;
 const AHEAD_PART_BYTES: usize = 4 << 10;
 /// The size of a TLS record. If a larger write fails, the client may still have got a part of it.
 const RECORD_BYTES_MAX: usize = 16 << 10;
+
+/// How often a long read checks whether its client has left.
+const ABANDONED_CHECK_EVERY: Duration = Duration::from_millis(250);
 
 /// The stream of a client.
 pub trait Transport: Duplex {
@@ -108,6 +114,14 @@ impl Connection {
     /// Returns whether the client has stopped waiting for its replies, whatever has delayed them.
     fn has_given_up(&self) -> bool {
         self.read_at.get().is_overdue() && self.stream.borrow().is_closed_by_peer()
+    }
+
+    /// Completes when a read that begins now has lost its client.
+    pub(crate) async fn abandonment(&self) {
+        runtime::sleep(ABANDONED_AFTER).await;
+        while !self.stream.borrow().is_closed_by_peer() {
+            runtime::sleep(ABANDONED_CHECK_EVERY).await;
+        }
     }
 
     /// Receives data from the client. Returns 0 at the end of the stream.
@@ -285,7 +299,7 @@ impl Connection {
         poll_fn(|context| Pin::new(&mut *self.stream.borrow_mut()).poll_close(context)).await?;
         let mut unread = vec![0; COLLECTED_BYTES_MAX];
         while self.read(&mut unread).await? > 0 {
-            drey_io::runtime::yield_now().await;
+            runtime::yield_now().await;
         }
         Ok(())
     }

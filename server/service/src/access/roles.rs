@@ -7,6 +7,7 @@ use drey_core::Error;
 use drey_core::internal::access::{KEY_GRANTS_MAX, KeyGrant, NAME_BYTES_MAX, RecordName, Role};
 
 use crate::Call;
+use crate::call::lists::reserved_list;
 use drey_core::printable::printable;
 
 /// Removes grants, and then adds others. A mistyped removal must not pass for a revocation.
@@ -68,7 +69,9 @@ pub async fn set(call: &Call, request: SetRoleRequest) -> Result<proto::Role, Er
 
 /// `Cluster.ListRoles`.
 pub async fn list(call: &Call, _: ListRolesRequest) -> Result<ListRolesResponse, Error> {
-    Ok(ListRolesResponse { roles: call.administration().await?.users().roles().map(|role| describe(role)).collect() })
+    let administration = call.administration().await?;
+    let roles = || administration.users().roles().map(|role| describe(role));
+    Ok(ListRolesResponse { roles: reserved_list(call, roles, prost::Message::encoded_len).await? })
 }
 
 /// `Cluster.DeleteRole`.

@@ -25,6 +25,7 @@ use drey_tls::{generate_token, hash_token};
 use super::acl;
 use super::homes::{self, HomeRequest};
 use super::roles::{describe_edits, edit_grants};
+use crate::call::lists::reserved_list;
 use crate::members::Administration;
 use crate::{Backend, Budgets, Call};
 use drey_core::printable::printable;
@@ -161,11 +162,9 @@ pub async fn list(call: &Call, _: ListTokensRequest) -> Result<ListTokensRespons
     };
     let identities = administration.users();
     let revoked = |record| if let Record::RevokedCertificate(name) = record { Some(name) } else { None };
+    let tokens = || identities.users().map(|user| describe(call, user, Privileges::of(user, identities).home(), &uses));
     Ok(ListTokensResponse {
-        tokens: identities
-            .users()
-            .map(|user| describe(call, user, Privileges::of(user, identities).home(), &uses))
-            .collect(),
+        tokens: reserved_list(call, tokens, prost::Message::encoded_len).await?,
         revoked_certificates: identities.records().map_while(revoked).collect(),
         is_pending: identities.is_empty()
             && (identities.users().next().is_some() || identities.roles().next().is_some()),

@@ -4,6 +4,7 @@
 mod access;
 pub(crate) mod decoding;
 pub(crate) mod excess;
+pub(crate) mod lists;
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -27,6 +28,9 @@ use crate::budgets::in_transit::{CallGuard, Reserved};
 use crate::live::{Subject, Trace};
 use crate::{AnyBackend, Backend, Caller, Client, Outgoing, Protocol, audit};
 
+/// A client that has closed its side of a connection may still read, as `nc -N` does. A read that has no reply after this
+/// time counts as abandoned all the same, and ends.
+pub const ABANDONED_AFTER: std::time::Duration = std::time::Duration::from_secs(3);
 /// The time limit of a call whose caller sets none.
 pub const TIMEOUT_DEFAULT_MS: u64 = 10_000;
 

@@ -11,18 +11,16 @@ use drey_core::operation::BucketInfo;
 use drey_core::system::Permission;
 pub use drey_io::internal::KeyCount;
 use drey_io::internal::recent_count;
-use futures_lite::StreamExt;
 
-use super::scan::{Scan, scan};
+use super::scan;
 use crate::{Backend, Call};
 
 /// How long a call waits for the scans that it has begun.
 const WAIT: Duration = Duration::from_millis(500);
 
-/// Counts the keys of one moment. It takes as long as a scan of the bucket.
+/// Counts the keys of one moment. The first count of a large bucket is a scan of its keys, and later ones are cheap.
 pub async fn exact(call: &Call, bucket: BucketName) -> Result<u64, Error> {
-    let pages = scan(call, bucket, Scan { keys_only: true, ..Scan::default() }).await?;
-    pages.map(|page| page.map(|(page, _)| page.entries.len() as u64)).try_fold(0, |sum, keys| Ok(sum + keys)).await
+    scan::count(call, bucket).await
 }
 
 /// Returns the count of a bucket that was described alone. Those of large buckets may be some minutes old.

@@ -65,6 +65,7 @@ pub async fn describe(call: &Call, name: BucketName) -> Result<Described, Error>
 /// Lists the buckets whose names have a prefix.
 pub async fn list(call: &Call, prefix: &str) -> Result<Vec<Described>, Error> {
     let listed = buckets::list(call, prefix).await?;
+    call.reserve_part(listed.len() * size_of::<Described>()).await?;
     let counts = counts::of_list(call, &listed, false).await;
     let mut states = match call.backend().node() {
         Ok(node) => states::among(node, listed.iter().map(|bucket| &bucket.name)).await?,

@@ -44,6 +44,15 @@ pub async fn get_many<B: Backend>(
     requests::GetMany { bucket, keys }.send(|read| call.ask(routed(call.groups(), mode, read))).await
 }
 
+/// Like [`get_many`], for a caller that needs only [`Entry::value_bytes`] of each value.
+pub async fn outlines<B: Backend>(
+    call: &Call<B>,
+    bucket: BucketName,
+    keys: Vec<Key>,
+) -> Result<Vec<Option<Entry>>, Error> {
+    requests::Outlines { bucket, keys }.send(|read| call.ask(routed(call.groups(), ReadMode::Linearizable, read))).await
+}
+
 /// Makes any write. [`Write`] says which reply each one gets.
 pub fn write<B: Backend>(call: &Call<B>, command: Command) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
     call.ask(Operation::Write(command))

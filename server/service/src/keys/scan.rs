@@ -3,20 +3,22 @@
 //! A scan holds a view of the store until its last page. Callers can disconnect at any time, so the
 //! view is closed when the stream is dropped. This works alike for all protocols.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
-use drey_core::internal::{Operation, Page, ReadOp};
+use drey_core::internal::{Operation, Page, ReadOp, Reply};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{Moment, ReadMode};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version, ViewId};
 use drey_io::calls::requests::{self, FromReply, Request};
 use drey_io::runtime;
-use futures_lite::Stream;
+use futures_lite::{Stream, StreamExt};
 
 use crate::budgets::budget::Permit;
 use crate::call::TIMEOUT_DEFAULT_MS;
@@ -43,12 +45,44 @@ pub type PageWithCall<B = crate::AnyBackend> = (Page, Call<B>);
 
 type Fetching<B> = Pin<Box<dyn Future<Output = Result<PageWithCall<B>, Error>>>>;
 
+/// The pauses before a scan tries again to begin, while the views of others take all room.
+const PAUSES_MS: [u64; 6] = [20, 50, 100, 200, 500, 1_000];
+
+/// The read with which a scan has begun.
+struct First {
+    /// Each page needs the permission for it, because grants can change meanwhile.
+    operation: Operation,
+    /// The reply to a count that has needed no scan.
+    known_count: Cell<Option<u64>>,
+}
+
+impl First {
+    async fn page<B: Backend>(&self, call: &Call<B>) -> Result<Page, Error> {
+        let mut pauses_ms = PAUSES_MS.into_iter();
+        let began_ms = runtime::now().mono_ms;
+        loop {
+            let error = match call.ask(self.operation.clone()).await {
+                Ok(Reply::Buckets(counted)) => {
+                    self.known_count.set(counted.first().map(|bucket| bucket.keys_estimate));
+                    return Ok(Page { entries: Vec::new(), version: Version(0), next: None, more: false });
+                }
+                Err(error @ Error::Overloaded(_)) => error,
+                reply => return Page::from_reply(reply?),
+            };
+            let left_ms = call.left_ms().saturating_sub(runtime::now().mono_ms - began_ms);
+            match pauses_ms.next() {
+                Some(pause_ms) if 2 * pause_ms < left_ms => runtime::sleep(Duration::from_millis(pause_ms)).await,
+                _ => return Err(error),
+            }
+        }
+    }
+}
+
 /// The pages of a scan. Each page is fetched after the one before it was taken.
 pub struct Pages<B: Backend> {
     call: Call<B>,
     group: GroupId,
-    /// Each page needs the permission for this read, because grants can change meanwhile.
-    first: Rc<Operation>,
+    first: Rc<First>,
     /// The page that is being fetched.
     fetching: Option<Fetching<B>>,
     /// The view to fetch from, once it is open.
@@ -93,6 +127,17 @@ pub async fn scan_elements<B: Backend>(
     start(call, group_of(&bucket, call.groups()), mode, ReadOp::Elements { bucket, range, position }).await
 }
 
+/// Counts the keys of one moment. Unless the replica knows their number, that takes a scan without values.
+pub(crate) async fn count<B: Backend>(call: &Call<B>, bucket: BucketName) -> Result<u64, Error> {
+    let group = group_of(&bucket, call.groups());
+    let mut pages = start(call, group, ReadMode::Linearizable, ReadOp::Count { bucket, with_sizes: false }).await?;
+    let mut keys = 0;
+    while let Some(page) = pages.next().await {
+        keys += page?.0.entries.len() as u64;
+    }
+    Ok(pages.first.known_count.get().unwrap_or(keys))
+}
+
 /// Returns the version that a scan of the bucket would have now. The caller only needs the permission to read `key`.
 pub async fn current_version<B: Backend>(
     call: &Call<B>,
@@ -114,18 +159,18 @@ async fn start<B: Backend>(call: &Call<B>, group: GroupId, mode: ReadMode, first
     let permit = call.client().begin_scan(&mut left_ms).await?;
 
     let call = call.new_part(left_ms);
-    let operation = Operation::Read(group, mode, first.clone());
+    let operation = Operation::Read(group, mode, first);
     let mut pages = Pages {
         call,
         group,
-        first: operation.into(),
+        first: First { operation, known_count: Cell::new(None) }.into(),
         fetching: None,
         view: None,
         end_ms,
         has_failed: false,
         permit: Some(permit),
     };
-    pages.fetch(mode, first);
+    pages.fetch(None);
     Ok(pages)
 }
 
@@ -142,7 +187,8 @@ fn exported_bucket(first: &Operation) -> Option<&BucketName> {
 }
 
 impl<B: Backend> Pages<B> {
-    fn fetch(&mut self, mode: ReadMode, read: ReadOp) {
+    /// Begins to fetch the next page of a view, or the first page.
+    fn fetch(&mut self, view: Option<ViewId>) {
         let left_ms = self.end_ms.map(|end_ms| end_ms.saturating_sub(runtime::now().mono_ms));
         let part = self.call.new_part(left_ms.unwrap_or(TIMEOUT_DEFAULT_MS));
         let group = self.group;
@@ -151,12 +197,13 @@ impl<B: Backend> Pages<B> {
             if part.left_ms() == 0 {
                 return Err(Error::DeadlineExceeded);
             }
-            let is_first = !matches!(read, ReadOp::ScanNext { .. });
-            if !is_first {
-                part.authorize(&first)?;
+            if let Some(view) = view {
+                part.authorize(&first.operation)?;
+                let reply = part.ask(Operation::Read(group, ReadMode::Local, ReadOp::ScanNext { view })).await?;
+                return Ok((Page::from_reply(reply)?, part));
             }
-            let page = Page::from_reply(part.ask(Operation::Read(group, mode, read)).await?)?;
-            if is_first && let Some(bucket) = exported_bucket(&first) {
+            let page = first.page(&part).await?;
+            if let Some(bucket) = exported_bucket(&first.operation) {
                 part.audit_export("export", bucket);
             }
             Ok((page, part))
@@ -173,7 +220,7 @@ impl<B: Backend> Stream for Pages<B> {
         }
         if self.fetching.is_none() {
             let Some(view) = self.view else { return Poll::Ready(None) };
-            self.fetch(ReadMode::Local, ReadOp::ScanNext { view });
+            self.fetch(Some(view));
         }
         let Some(fetching) = self.fetching.as_mut() else { return Poll::Ready(None) };
         let fetched = ready!(fetching.as_mut().poll(context));

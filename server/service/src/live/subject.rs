@@ -45,7 +45,9 @@ fn bucket_and_key(operation: &Operation) -> (Option<&BucketName>, Option<Bytes>)
         Operation::Read(_, _, read) => {
             let key = match read {
                 ReadOp::Get { key, .. } | ReadOp::KeyHistory { key, .. } => Some(key.as_bytes()),
-                ReadOp::GetMany { keys, .. } | ReadOp::GetAt { keys, .. } => keys.first().map(|key| key.as_bytes()),
+                ReadOp::GetMany { keys, .. } | ReadOp::Outlines { keys, .. } | ReadOp::GetAt { keys, .. } => {
+                    keys.first().map(|key| key.as_bytes())
+                }
                 ReadOp::Scan { range, .. } | ReadOp::ScanAt { range, .. } | ReadOp::Elements { range, .. } => {
                     range.start.as_ref()
                 }

@@ -30,6 +30,10 @@ use text::Writer;
 pub use sample::sample;
 pub use text::Format;
 
+/// The limits whose use is memory.
+const MEMORY_POOLS: [&str; 6] =
+    ["request_bytes", "reply_bytes", "task_bytes", "held_bytes", "message_bytes", "buffer_bytes"];
+
 /// Returns all metrics of the node as text.
 pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<String, Error> {
     let status = status::status(call).await?;
@@ -53,6 +57,7 @@ pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<Strin
         findings: backend.node().map(findings::current).unwrap_or_default(),
         peer_traffic: backend.node().map(drey_io::internal::peer_traffic).unwrap_or_default(),
         rpcs: rpc_counts::totals(),
+        memory: backend.node().map(drey_io::internal::memory_in_use).unwrap_or_default(),
     }));
     format.write(&registry).map_err(|_| Error::NotReady("the metrics cannot be written".into()))
 }
@@ -70,6 +75,8 @@ struct Snapshot {
     findings: Vec<Finding>,
     peer_traffic: PeerTraffic,
     rpcs: SortedMap<&'static str, rpc_counts::Totals>,
+    /// The parts of its memory that no limit counts.
+    memory: Vec<(&'static str, u64)>,
 }
 
 impl Collector for Snapshot {
@@ -81,6 +88,7 @@ impl Collector for Snapshot {
         self.watches(&mut out)?;
         self.durations(&mut out)?;
         self.limits(&mut out)?;
+        self.memory(&mut out)?;
         self.data(&mut out)?;
         self.transfers(&mut out)?;
         self.backup(&mut out)?;
@@ -176,6 +184,18 @@ impl Snapshot {
         out.gauges("drey_limit_max", "The maximum of each limit.", None, by_limit(&|limit| limit.max))?;
         let refused = by_limit(&|limit| limit.refused);
         out.counters("drey_limit_refused", "How often a limit refused or delayed something.", refused)
+    }
+
+    fn memory(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let bytes = Some(&Unit::Bytes);
+        let pools = self.status.limits.iter().filter(|limit| MEMORY_POOLS.contains(&limit.name));
+        let parts = [&self.memory[..], &[("pools", pools.map(|pool| pool.used).sum())]].concat();
+        let by_part = parts.iter().map(|(name, bytes)| (label("part", *name), *bytes));
+        out.gauges("drey_memory_used", "The memory that each part of the node takes or has reserved.", bytes, by_part)?;
+        let accounted_bytes = parts.iter().map(|(_, bytes)| bytes).sum();
+        let help = "Resident memory beyond the sum of these parts: connections, threads, and what the allocator keeps.";
+        let resident_bytes = self.measured.usage.process.memory_bytes;
+        out.gauge("drey_memory_unaccounted", help, bytes, resident_bytes.saturating_sub(accounted_bytes))
     }
 
     fn data(&self, out: &mut Writer<'_>) -> fmt::Result {

@@ -23,6 +23,7 @@ pub fn sample() -> String {
         backup: Some(backup()),
         findings: Vec::new(),
         peer_traffic: drey_io::internal::PeerTraffic::default(),
+        memory: vec![("program", 1)],
         rpcs: [("KV/Range", Totals { handled: [(0, 0)].into(), ..Totals::default() })].into(),
     };
     registry.register_collector(Box::new(snapshot));

@@ -40,6 +40,45 @@ fn the_count_of_an_intersection_stops_at_its_limit() {
 }
 
 #[test]
+fn work_on_keys_reads_no_values() {
+    const KEYS: usize = 200;
+    const VALUE_BYTES: usize = 100_000;
+    let mut node = MeasuredNode::start("--memory 128MiB");
+    let mut client = connect(&node);
+    client.request("PUT /v1/buckets/past", "", r#"{"history_ms":3600000}"#).json(201);
+    let mut redis = Redis(BufReader::new(TcpStream::connect(&node.address).unwrap()));
+    assert_eq!(redis.request("SADD a-set member"), ":1");
+    // The first writes let the store record its format, and the last ones push the others out of its write buffer.
+    for (bucket, prefix, keys) in
+        [("default", "x", 50), ("past", "k", KEYS), ("default", "k", KEYS), ("default", "x", 50)]
+    {
+        for number in 0..keys {
+            let path = format!("PUT /v1/buckets/{bucket}/keys/{prefix}{number}");
+            client.request(&path, "", &"v".repeat(VALUE_BYTES)).json(200);
+        }
+    }
+    let keys: String = (0..KEYS / 2).map(|number| format!(" k{number}")).collect();
+    let lengths = (0..KEYS).map(|number| format!("STRLEN k{number}")).collect::<Vec<_>>().join("\r\n");
+    let reads =
+        ["DBSIZE".to_owned(), "KEYS *".to_owned(), "INFO keyspace".to_owned(), format!("EXISTS{keys}"), lengths];
+    let mut check = |lines: &str| {
+        let (replies, cost) = node.measure(lines, || {
+            let first = redis.request(lines);
+            lines.lines().skip(1).map(|_| redis.reply()).chain([first]).collect::<Vec<_>>()
+        });
+        assert!(replies.iter().all(|reply| !reply.starts_with('-')), "{lines:.20}: {replies:?}");
+        assert!(!lines.starts_with("STRLEN") || replies.iter().all(|reply| *reply == format!(":{VALUE_BYTES}")));
+        assert!((cost.read_bytes as usize) < KEYS * VALUE_BYTES / 3, "{lines:.20}: {cost:?}");
+    };
+    for bucket in ["past", "default"] {
+        check(&format!("SELECT {bucket}"));
+        reads.iter().for_each(|lines| check(lines));
+    }
+    check(&format!("DEL{keys}"));
+    check("FLUSHDB");
+}
+
+#[test]
 fn a_put_copies_nothing_of_the_other_histories_in_its_group() {
     const HISTORIES: usize = 300;
     let mut node = MeasuredNode::start(LIMITS);

@@ -23,6 +23,8 @@ const BUSY_TABLE_BYTES_MIN: u64 = 64 << 10;
 const AMPLE_BYTES_MIN: u64 = 2 << 30;
 /// One piece of work samples this many tables.
 const SAMPLED_TABLES_MAX: usize = 64;
+/// The lookups for a sample take about as long as copying this much.
+const LOOKUP_BYTES: usize = 512;
 /// A search is followed by a pause of this many times its duration, and in a busy store of at least this long.
 const SEARCH_PAUSE_FACTOR: u32 = 4;
 const BUSY_SEARCH_EVERY: Duration = Duration::from_secs(5);
@@ -79,6 +81,10 @@ impl Collector {
         100 * self.queue.iter().map(|table| table.garbage_bytes).sum::<u64>() / self.store_bytes.max(1)
     }
 
+    pub(super) fn sample_bytes(&self) -> usize {
+        self.samples.memory_bytes()
+    }
+
     /// Searches for garbage, if that is due. Returns whether the search needs another call, because it has
     /// given way to merges.
     pub(super) fn search(&mut self, tree: &Tree) -> Result<bool> {
@@ -99,13 +105,15 @@ impl Collector {
         // A search that was interrupted has seen several versions.
         let is_whole = self.estimates.is_empty();
         let yields_at = self.estimates.len() + SAMPLED_TABLES_MAX;
-        for (height, table) in version.tables().filter(|(_, table)| self.samples.has(table)) {
+        for (height, table) in version.tables() {
+            if !self.samples.has(table) {
+                continue;
+            }
             if self.estimates.len() >= yields_at && tree.uncompacted_flushes() > UNCOMPACTED_MAX {
                 return Ok(true);
             }
             if let Vacant(estimate) = self.estimates.entry(table.id()) {
-                // The lookups for a table take about as long as copying this much.
-                steps.count_or_stop(32 << 10)?;
+                steps.count_or_stop(self.samples.unchecked(table) * LOOKUP_BYTES)?;
                 estimate.insert(self.samples.garbage_bytes(&version, height, table)?);
             }
         }

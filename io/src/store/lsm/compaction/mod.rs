@@ -12,7 +12,7 @@ mod job;
 mod plan;
 mod samples;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -25,6 +25,8 @@ use garbage::Collector;
 use job::Job;
 use plan::Planner;
 pub(super) use plan::excess_runs;
+#[cfg(test)]
+pub(super) use samples::Samples;
 
 /// The pause after work that has run out of space.
 const TRY_AGAIN_AFTER: Duration = Duration::from_secs(5);
@@ -41,6 +43,8 @@ const GARBAGE_URGENCY_MAX: usize = 11;
 #[derive(Default)]
 pub(super) struct Compactor {
     collector: Mutex<Collector>,
+    /// The memory of the collector's samples, as of its last search.
+    pub sample_bytes: AtomicUsize,
     /// The space that the jobs in progress will need.
     promised_bytes: AtomicU64,
     /// When a job last ran out of space, and its estimated size.
@@ -63,6 +67,9 @@ impl Compactor {
         let mut collector = if tree.is_maintained() { self.collector.try_lock().ok() } else { None };
         let searched = collector.as_mut().map_or(Ok(false), |collector| collector.search(tree));
         let is_searching = searched.map_err(|error| tree.failed(error))?;
+        if let Some(collector) = &collector {
+            self.sample_bytes.store(collector.sample_bytes(), Ordering::Relaxed);
+        }
         let Some(claimed) = self.claim(tree, collector.as_deref_mut()) else { return Ok(is_searching) };
         drop(collector);
         has_begun();

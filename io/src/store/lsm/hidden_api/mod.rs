@@ -27,6 +27,8 @@ use super::manifest::ListedTable;
 use super::{LsmOptions, layout};
 
 const FILTER_BITS_PER_KEY: f32 = 10.0;
+/// About the memory of an open table, apart from its keys.
+const TABLE_MEMORY_BYTES: usize = 1 << 10;
 
 /// Tables in the order of their keys, none of which overlap.
 pub(super) type Run = Vec<Table>;
@@ -111,6 +113,15 @@ impl Table {
     /// Returns the size of the blocks of entries.
     pub(super) fn data_bytes(&self) -> u64 {
         self.0.metadata.file_size
+    }
+
+    /// Returns about the memory that the table takes as long as it is open: the top levels of its index and its filter,
+    /// and its first and last key.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let regions = &self.0.regions;
+        let pinned = [regions.index.and(Some(regions.tli)), regions.filter_tli];
+        let pinned_bytes: u32 = pinned.iter().flatten().map(BlockHandle::size).sum();
+        TABLE_MEMORY_BYTES + pinned_bytes as usize + self.first_key().len() + self.last_key().len()
     }
 
     /// Returns the table's line in the list of tables.
@@ -231,6 +242,8 @@ pub(super) struct TableFiles {
 pub(super) struct TableOptions {
     pub is_compressed: bool,
     pub has_filter: bool,
+    /// The size of a partition of the index or of the filter.
+    pub partition_bytes: usize,
 }
 
 impl TableFiles {
@@ -241,6 +254,11 @@ impl TableFiles {
             descriptors: Arc::new(DescriptorTable::new(options.open_files)),
             next_id: AtomicU64::new(0),
         }
+    }
+
+    /// Returns the size of the cached blocks.
+    pub(super) fn cached_bytes(&self) -> usize {
+        self.blocks.size() as usize
     }
 
     /// Returns the directory of the tree.
@@ -269,6 +287,7 @@ impl TableFiles {
         let writer = Writer::new(path.clone(), id, 0)?
             .use_partitioned_index()
             .use_partitioned_filter()
+            .use_meta_partition_size(options.partition_bytes as u32)
             .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(bits))
             .use_data_block_compression(compression);
         Ok((TableWriter(writer), path))

@@ -94,7 +94,9 @@ fn a_new_table_is_deleted_with_its_last_clone_unless_it_is_kept() {
     drop(open(&directory, true));
     let files = TableFiles::new(directory.path().into(), LsmOptions::default());
     for is_kept in [false, true] {
-        let (mut writer, path) = files.create(TableOptions { is_compressed: is_kept, has_filter: is_kept }).unwrap();
+        let (mut writer, path) = files
+            .create(TableOptions { partition_bytes: 4 << 10, is_compressed: is_kept, has_filter: is_kept })
+            .unwrap();
         let (pointer, value) = Entry::new(b"a", Some(b"value")).into_pointer(b"to b", b"b");
         [pointer, value].into_iter().for_each(|entry| writer.write(entry).unwrap());
         let table = writer.finish(&files, 7).unwrap().unwrap();

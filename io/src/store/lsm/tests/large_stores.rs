@@ -119,7 +119,7 @@ fn reads_do_not_wait_for_a_change_of_the_tables() {
     let mut driven = Driven::on(&disk);
     driven.fill(1, 16 << 10);
     let _editor = driven.tree.editor();
-    assert!(pairs(&driven.tree.view().reader()) == driven.expected);
+    assert!(pairs(&driven.tree.view().reader(Detail::Values)) == driven.expected);
 }
 
 /// Several threads flush and compact, while each handle overwrites, appends and trims in groups of its own.

@@ -2,6 +2,8 @@
 
 #[cfg(target_os = "linux")]
 mod large_stores;
+mod memory;
+mod outlines;
 mod separated_values;
 mod slow_flushes;
 mod small_disk;
@@ -99,7 +101,7 @@ impl Driven {
 
     fn separating_if(self, separates_values: bool) -> Driven {
         if separates_values {
-            self.tree.begin_to_separate_values();
+            self.tree.raise_format(drey_core::wire::format::FORMAT);
         }
         self
     }
@@ -137,7 +139,7 @@ impl Driven {
     }
 
     fn check(&self) {
-        assert!(pairs(&self.tree.latest()) == self.expected);
+        assert!(pairs(&self.tree.latest(Detail::Values)) == self.expected);
     }
 }
 

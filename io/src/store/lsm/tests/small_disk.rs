@@ -114,12 +114,12 @@ fn a_view_keeps_its_data_and_only_an_old_one_keeps_garbage() {
     driven.flush((10..count).map(|number| (number, None)));
     let (new, new_pairs) = (driven.tree.view(), driven.expected.clone());
     driven.work();
-    assert!(pairs(&old.reader()) == old_pairs);
+    assert!(pairs(&old.reader(Detail::Values)) == old_pairs);
     drop(old);
     driven.work();
     assert!(disk.used() < MIB, "{} bytes", disk.used());
     driven.fill(6, 16 << 10);
-    assert!(pairs(&new.reader()) == new_pairs);
+    assert!(pairs(&new.reader(Detail::Values)) == new_pairs);
 }
 
 #[test]

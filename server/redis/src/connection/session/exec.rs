@@ -4,7 +4,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::ReadMode;
 use drey_core::{Error, Version};
 use drey_service::internal::TransactionMemory;
 use drey_service::internal::kv;
@@ -158,14 +157,14 @@ impl Session {
     }
 }
 
-/// Returns the version of each key, or 0. Keys with large values are read in parts, which is as good
-/// as watching them one after the other.
+/// Returns the version of each key, or 0. If another node must answer, keys with large values are read in
+/// parts, which is as good as watching them one after the other.
 async fn versions_of(call: &Call, bucket: &BucketName, keys: &[Key]) -> Result<Vec<Version>, Error> {
     let mut versions = Vec::with_capacity(keys.len());
     let mut part_len = keys.len();
     while versions.len() < keys.len() {
         let part = keys[versions.len()..].iter().take(part_len).cloned().collect();
-        match kv::get_many(call, ReadMode::Linearizable, bucket.clone(), part).await {
+        match kv::outlines(call, bucket.clone(), part).await {
             Err(Error::InvalidArgument(_)) if part_len > 1 => part_len /= 2,
             Err(error) if is_unwritten(bucket, &error) => versions.resize(keys.len(), Version(0)),
             entries => {
