@@ -17,7 +17,7 @@ pub use cluster::SystemsArgs;
 pub use compare::{CompareArgs, compare};
 pub use drey_load::{Access, Distribution, Error, Latency, LoadArgs, Route, Summary, Target, grouped, run};
 pub use kills::{Kill, KillsArgs, Nodes, kill_leaders, kills};
-pub use kubernetes::{KubernetesArgs, kubernetes};
+pub use kubernetes::{KubernetesArgs, KubernetesSummary, kubernetes, kubernetes_summary};
 pub use library::{LibraryArgs, LibrarySummary, library};
 pub use plots::{PlotsArgs, plots};
 pub use watches::{WatchesArgs, watches};

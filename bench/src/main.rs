@@ -64,7 +64,7 @@ fn execute(command: Command) -> Result<ExitCode, Error> {
             Ok(ExitCode::SUCCESS)
         }
         Command::Kubernetes(args) => {
-            println!("{}", serde_json::json!({ "ops_per_second": drey_bench::kubernetes(args)? }));
+            println!("{}", serde_json::json!(drey_bench::kubernetes_summary(args)?));
             Ok(ExitCode::SUCCESS)
         }
         Command::Load { args, range } => {
