@@ -23,7 +23,7 @@ use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::typed::Entry;
 use crate::sorted::SortedMap;
 use crate::storage_jobs::StateView;
-use crate::store::StoreError;
+use crate::store::{Detail, StoreError};
 use crate::types::{GroupId, LogIndex, Version};
 
 /// About the memory of an entry in addition to its key and value.
@@ -310,7 +310,8 @@ impl Source {
             // The overlay asks once for each key. As the only owner of the pages, it edits them in place.
             return Ok(Some((entry, self.predecessor.heads.remove(key))));
         }
-        let (record, key) = (self.find(key)?, key.as_bytes());
+        let record = self.find(key, Detail::Values)?;
+        let key = key.as_bytes();
         let bytes = key.len() + record.as_ref().map_or(0, |record| record.value.len());
         self.reads.count(bytes)?;
         self.share_memory_with_pages()?;
@@ -327,15 +328,18 @@ impl Source {
 
     /// Returns the version of a key, or 0 if it does not exist.
     pub(super) fn version(&mut self, key: &Key) -> Result<Version, Unread> {
-        let record = self.find(key)?;
+        let record = self.find(key, Detail::Outlines)?;
         self.reads.count(key.as_bytes().len())?;
         Ok(record.map_or(Version(0), |record| record.version))
     }
 
-    fn find(&mut self, key: &Key) -> Result<Option<ValueRecord>, Unread> {
+    fn find(&mut self, key: &Key, detail: Detail) -> Result<Option<ValueRecord>, Unread> {
         let Source { view, bucket, reads, .. } = self;
         let catalog = reads.check(view.catalog(self.group).map(Ok))?;
-        let record = reads.check(Failure::split(catalog.find_record(&*view.store, bucket, key.as_bytes())))?;
+        let record = reads.check(Failure::split(match detail {
+            Detail::Values => catalog.find_record(&*view.store, bucket, key.as_bytes()),
+            Detail::Outlines => catalog.find_record_without_value(&*view.store, bucket, key.as_bytes()),
+        }))?;
         self.shared.meter.count(steps_for(record.as_ref().map_or(0, |record| record.value.len())));
         if catalog.frozen_ms(bucket).is_some() {
             return Ok(record);

@@ -20,7 +20,7 @@ use crate::machine::keys::DataPrefix;
 use crate::machine::outlines::{KeyOutline, first_key};
 use crate::machine::pending::{Access, Footprint, MemoryBounds, PendingWrites, SortedReads, Undo};
 use crate::machine::quotas::eviction::{Evictable, SET_BY_CLIENT};
-use crate::machine::record::{Bucket, Lineage, StoredRecord, ValueHeader, ValueRecord, damaged};
+use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord, damaged};
 use crate::machine::reply::sizes::ReplySizes;
 use crate::machine::state::Machine;
 use crate::name::{BucketName, Key, KeyRange};
@@ -158,6 +158,13 @@ pub(super) struct StoredValue {
     pub(super) expiry_ms: Option<u64>,
 }
 
+impl StoredValue {
+    fn of(record: Option<ValueRecord>, target: &TargetBucket) -> StoredValue {
+        let expiry_ms = record.as_ref().and_then(|record| record.expiry_ms);
+        StoredValue { record: record.filter(|record| record.lives_at(target.hidden_ms)), expiry_ms }
+    }
+}
+
 impl<'a> Applier<'a> {
     pub(super) fn new(machine: &'a mut Machine, store: Access<'a>, bounds: &'a MemoryBounds) -> Applier<'a> {
         Applier {
@@ -240,9 +247,7 @@ impl<'a> Applier<'a> {
 
     /// Reads a user's key.
     pub(super) fn existing(&self, target: &TargetBucket, key: &Key) -> Result<StoredValue, StoreError> {
-        let record = self.find_value(&target.store_key(key))?;
-        let expiry_ms = record.as_ref().and_then(|record| record.expiry_ms);
-        Ok(StoredValue { record: record.filter(|record| record.lives_at(target.hidden_ms)), expiry_ms })
+        Ok(StoredValue::of(self.find_value(&target.store_key(key))?, target))
     }
 
     /// Like [`Applier::existing`], for a write that replaces or removes the key. Unless the write `needs_value`, the
@@ -256,11 +261,8 @@ impl<'a> Applier<'a> {
         if needs_value || self.replaced_detail(target) == Detail::Values {
             return self.existing(target, key);
         }
-        let Some(KeyOutline { header, .. }) = KeyOutline::read(self, &target.store_key(key))? else {
-            return Ok(StoredValue::default());
-        };
-        let record = StoredRecord { header, value: Bytes::new() }.into();
-        Ok(StoredValue { record: header.lives_at(target.hidden_ms).then_some(record), expiry_ms: header.expiry_ms })
+        let record = KeyOutline::read(self, &target.store_key(key))?.map(KeyOutline::record_without_value);
+        Ok(StoredValue::of(record, target))
     }
 
     /// Reads a user's key for an operation that a collection does not have.

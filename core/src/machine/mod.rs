@@ -23,7 +23,7 @@
 //! - `imports` makes a bucket the replica of another store.
 //! - `protection` refuses to drop or empty a protected bucket.
 //! - `buckets` owns all that belongs to a bucket apart from its keys.
-//! - `read` and `scan` answer reads. `outlines` reads keys without their values, and `tallies` keeps their numbers.
+//! - `read` and `scan` answer reads. `outlines` reads keys without their values.
 //! - `feed` has the changes for watchers.
 //! - `audit` finds records that nothing refers to, for the simulator.
 //! - `choices` and `inspection` show the reference model what drey has decided, and what it stores.
@@ -71,7 +71,6 @@ mod scan;
 mod sessions;
 mod state;
 mod store_check;
-mod tallies;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod tests;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::codec::DecodeError;
 use crate::collection::Summary;
 use crate::machine::keys::{KIND_DATA, KIND_REPLACED, kind_of};
-use crate::machine::record::{ValueHeader, damaged};
+use crate::machine::record::{StoredRecord, ValueHeader, ValueRecord, damaged};
 use crate::operation::typed::{Content, Entry};
 use crate::store::{Detail, Outline, Read, StoreError};
 
@@ -46,6 +46,11 @@ impl KeyOutline {
         let Some(record) = reader.get_outline(store_key)? else { return Ok(None) };
         let (outline, _) = KeyOutline::decode(record.borrowed()).map_err(|error| damaged(store_key, error))?;
         Ok(Some(outline))
+    }
+
+    /// Returns the record with an empty value, for a caller that needs only its version and its expiry time.
+    pub(super) fn record_without_value(self) -> ValueRecord {
+        StoredRecord { header: self.header, value: Bytes::new() }.into()
     }
 
     /// Returns an entry with the length of the value, or with the summary of a collection.

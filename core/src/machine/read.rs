@@ -7,13 +7,13 @@ use crate::error::Error;
 use crate::limits::{BYTES_COUNTED_MAX, GET_MANY_KEYS_MAX, KEYS_COUNTED_MAX, REPLY_BYTES_MAX};
 use crate::machine::applier::Failure;
 use crate::machine::buckets::Buckets;
+use crate::machine::buckets::tallies::Tallies;
 use crate::machine::deletions::Deletions;
 use crate::machine::keys::{DataPrefix, Generation};
 use crate::machine::keyspace::{KeyCounts, LeaseTimes};
 use crate::machine::outlines::{ASCENDING_OUTLINES, KeyOutline, visit_keys};
 use crate::machine::record::{Bucket, Lineage, StoredRecord, ValueRecord, damaged};
 use crate::machine::state::Machine;
-use crate::machine::tallies::Tallies;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::BucketInfo;
@@ -185,6 +185,17 @@ impl Catalog {
         key: &[u8],
     ) -> Result<Option<ValueRecord>, Failure> {
         let record = read_record(reader, &self.data_of(name)?.key(key))?;
+        Ok(record.filter(|record| record.lives_at(self.hidden_ms(name))))
+    }
+
+    /// Like [`Catalog::find_record`], with an empty value.
+    pub(crate) fn find_record_without_value(
+        &self,
+        reader: &dyn Read,
+        name: &BucketName,
+        key: &[u8],
+    ) -> Result<Option<ValueRecord>, Failure> {
+        let record = KeyOutline::read(reader, &self.data_of(name)?.key(key))?.map(KeyOutline::record_without_value);
         Ok(record.filter(|record| record.lives_at(self.hidden_ms(name))))
     }
 

@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::codec::DecodeError;
 use crate::error::Error;
+use crate::machine::buckets::tallies::Tallies;
 use crate::machine::buckets::{Aspect, Buckets};
 use crate::machine::collections::{Heap, Prepared};
 use crate::machine::deletions::Deletions;
@@ -27,7 +28,6 @@ use crate::machine::quotas::sizes::Sizes;
 use crate::machine::record::{Bucket, Meta, damaged, read_kind};
 use crate::machine::sessions::idempotency::IdempotencyKeys;
 use crate::machine::sessions::{self, Sessions};
-use crate::machine::tallies::Tallies;
 use crate::name::BucketName;
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::shipping::{Position, wall_time_ms};

@@ -3,9 +3,12 @@
 //! The state of a bucket has several [`Aspect`]s, each with one record under the bucket's name. This file loads and
 //! checks them, `lifecycle` drops, renames and copies them, and `description` describes them for clients and backups.
 //! None of these matches has a default arm. So a new aspect does not compile until it says what each does with it.
+//!
+//! `tallies` keeps the numbers of keys in large buckets. They are not stored, so they are no aspect.
 
 mod description;
 mod lifecycle;
+pub(super) mod tallies;
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

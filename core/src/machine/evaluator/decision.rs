@@ -14,6 +14,7 @@ use crate::machine::writes::condition;
 use crate::name::{BucketName, KeyRange};
 use crate::operation::keyspace::{Query, Refusal};
 use crate::operation::{Operand, Relation, TransactionOp};
+use crate::store::Detail;
 use crate::types::Version;
 use crate::wire::format::corrections;
 
@@ -114,8 +115,10 @@ impl Grounds<'_> {
     fn holds(&self, test: Test, effort: &mut Effort) -> Result<bool, Failure> {
         let (range, relation, operand) = match test {
             Test::Key(key, condition) => {
-                let record = self.state.get(key.as_bytes())?.map(ValueRecord::from);
-                effort.count_compared(record.as_ref().map_or(0, |record| record.value.len()))?;
+                let detail = Detail::values_if(condition::needs_value(Some(&condition)));
+                let (record, value_bytes) = self.state.get_in(key.as_bytes(), detail)?.unzip();
+                effort.count_compared(value_bytes.unwrap_or(0))?;
+                let record = record.map(ValueRecord::from);
                 return Ok(condition::holds(Some(&condition), record.as_ref()));
             }
             Test::Range(range, relation, operand) => (range, relation, operand),

@@ -185,6 +185,12 @@ impl<'a> State<'a> {
         Ok(self.find(key, Detail::Values)?.map(Loaded::into_record))
     }
 
+    /// Returns a key's record, and the length of its value. With [`Detail::Outlines`], the value may be cut short.
+    pub(crate) fn get_in(&self, key: &[u8], detail: Detail) -> Result<Option<(StoredRecord, usize)>, StoreError> {
+        let found = self.find(key, detail)?;
+        Ok(found.map(|Loaded { header, value_bytes, value }| (StoredRecord { header, value }, value_bytes)))
+    }
+
     fn find(&self, key: &[u8], detail: Detail) -> Result<Option<Loaded>, StoreError> {
         match self.find_unchanged_or_chained(key, detail)? {
             Some(record) => Ok(Some(record)),

@@ -60,7 +60,7 @@ pub(super) fn validate(condition: Option<&Condition>) -> Result<(), Error> {
 }
 
 /// Returns whether a condition depends on more than the version of its key.
-pub(super) fn needs_value(condition: Option<&Condition>) -> bool {
+pub(in crate::machine) fn needs_value(condition: Option<&Condition>) -> bool {
     matches!(condition, Some(Condition::ValueIs(_)))
 }
 

@@ -34,7 +34,7 @@ const EXPIRED_KEYS_MAX: usize = 1_024;
 
 /// The tallies of a group, by data version. Each view has its own copy.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Tallies {
+pub(in crate::machine) struct Tallies {
     shared: Arc<Shared>,
     followed: SortedMap<Version, Growth>,
 }
@@ -76,12 +76,12 @@ impl Tallies {
     }
 
     /// Returns whether the next entry may look up the keys that it changes in a bucket.
-    pub(super) fn may_follow(&self, data_version: Version) -> bool {
+    pub(in crate::machine) fn may_follow(&self, data_version: Version) -> bool {
         self.shared.has_any.load(Relaxed) && self.counted().contains_key(&data_version)
     }
 
     /// Follows the buckets that were counted, and no others. The store must have all entries up to `applied`.
-    pub(super) fn begin_to_follow(&mut self, applied: LogIndex) {
+    pub(in crate::machine) fn begin_to_follow(&mut self, applied: LogIndex) {
         if self.followed.is_empty() && !self.shared.has_any.load(Relaxed) {
             return;
         }
@@ -91,7 +91,7 @@ impl Tallies {
     }
 
     /// Adjusts the tallies to a write set that `reader` does not have yet.
-    pub(super) fn follow(
+    pub(in crate::machine) fn follow(
         &mut self,
         reader: &dyn Read,
         generation: Generation,
@@ -121,7 +121,7 @@ impl Tallies {
     }
 
     /// Forgets a bucket that has lost all its keys at once.
-    pub(super) fn forget(&mut self, data_version: Version) {
+    pub(in crate::machine) fn forget(&mut self, data_version: Version) {
         self.followed.remove(&data_version);
         self.change(|counted| counted.remove(&data_version));
     }
