@@ -4,8 +4,9 @@
 usage: .ci/with-kubernetes bench/scripts/large_keyspace.py [--directory DIR] [--seconds 15] [--rounds 3] [STORE:GIB ...]
 (after cargo build --release --workspace)
 
-The default is etcd:2 drey:2 drey:20. The stores run one after the other, and each needs a disk with three times its
-size. Objects have 1 to 32 KiB, and 8 KiB on average. Their bytes are random, so nothing compresses them.
+The default is etcd:2 drey:2 drey:20. The stores run one after the other, and each needs a disk with five times its
+size, for the backup and its restore. Objects have 1 to 32 KiB, and 8 KiB on average. Their bytes are random, so
+nothing compresses them.
 """
 
 import argparse
@@ -227,6 +228,7 @@ def measure(store: str, gib: int, options: argparse.Namespace) -> None:
             drey(node, "compact", "etcd", "--to", "now")
             measure_member(node, gib)
             report("a backup, seconds for each GiB", seconds_of(lambda: drey(node, "backup", "save", backup)) / gib)
+            report("the backup, MiB", pathlib.Path(backup).stat().st_size / MIB)
             measure_removals(node, keys)
         finally:
             node.kill()
@@ -235,6 +237,7 @@ def measure(store: str, gib: int, options: argparse.Namespace) -> None:
             start(empty)
             seconds = seconds_of(lambda: drey(empty, "backup", "restore", backup))
             report("a restore, seconds for each GiB", seconds / gib)
+            report("disk after the restore, MiB", empty.disk_bytes() / MIB)
 
 
 def main() -> None:
