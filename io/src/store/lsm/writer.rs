@@ -16,17 +16,20 @@ use super::throttle::{PAIR_BYTES, write_back};
 
 /// The size of a long stretch. It is also the least size of a table that is worth keeping as it is.
 pub(super) const LONG_STRETCH_BYTES: usize = 512 << 10;
-/// The size at which lsm-tree ends a block.
+/// The size at which a block ends, unless its keys are long.
 pub(super) const BLOCK_BYTES: usize = 4 << 10;
 /// The size of a file is measured after this many bytes of entries.
 const MEASURE_EVERY_BYTES: usize = 64 << 10;
 /// The index of a table stays in memory until the table ends. So it ends early if its blocks shrink more than this.
 const COMPRESSION_RATIO_MAX: u64 = 4;
-/// The last key of each partition of an index stays in memory as long as its table exists. So a partition has room for
-/// this many keys, however long they are.
-const KEYS_PER_PARTITION: usize = 64;
-/// A table ends early after this many bytes of keys that are much too long for its partitions.
+/// The index has the last key of each block, and the last key of each of its partitions stays in memory as long as the
+/// table exists. So blocks and partitions have room for this many keys, however long they are.
+const KEYS_PER_BLOCK: usize = 8;
+const KEYS_PER_PARTITION: usize = 16;
+/// A table ends early after this many bytes of keys that are over twice as long as those that it was made for.
 const LONG_KEY_BYTES_MAX: usize = 64 << 10;
+/// The whole index of a table is in memory until the table ends. So it ends early at an index of this size.
+pub(super) const INDEX_BYTES_MAX: usize = 2 << 20;
 /// This many bytes of values show whether a stretch is worth compressing.
 const SAMPLE_BYTES: usize = 16 * BLOCK_BYTES;
 
@@ -151,14 +154,15 @@ impl<'a> RunWriter<'a> {
                     is_compressed: self.options.may_compress && !self.stretch.is_incompressible,
                     // Nothing looks for a separated value that does not exist.
                     has_filter: separation::owner(entry.key()).is_none(),
-                    partition_bytes: partition_bytes_for(entry.key()),
+                    block_bytes: (KEYS_PER_BLOCK * entry.key().len()).max(BLOCK_BYTES),
+                    partition_bytes: (KEYS_PER_PARTITION * entry.key().len()).max(BLOCK_BYTES),
                 };
                 self.open.insert(OpenTable::create(self.files, options)?)
             }
         };
         table.write(entry, self.options.keeps_queue_short)?;
         let is_full = table.file_bytes.max(table.indexed_bytes / COMPRESSION_RATIO_MAX) >= self.options.table_bytes;
-        if is_full { self.end_table() } else { Ok(()) }
+        if is_full || table.index_bytes >= INDEX_BYTES_MAX { self.end_table() } else { Ok(()) }
     }
 
     fn end_stretch(&mut self) -> Result<()> {
@@ -185,11 +189,6 @@ impl<'a> RunWriter<'a> {
     }
 }
 
-/// Returns the size of a partition of the index, for a table with keys like this one.
-fn partition_bytes_for(key: &[u8]) -> usize {
-    (KEYS_PER_PARTITION * key.len()).max(BLOCK_BYTES)
-}
-
 /// Returns whether compression saves an eighth of the values. Encrypted or compressed values would only cost time.
 fn is_compressible(entries: &[Entry]) -> bool {
     let values = entries.iter().filter(|entry| !entry.is_pointer());
@@ -206,7 +205,9 @@ struct OpenTable {
     unmeasured_bytes: usize,
     /// The size of the entries, of which each counts as at most a block.
     indexed_bytes: u64,
-    partition_bytes: usize,
+    options: TableOptions,
+    /// About the size of the keys in its index.
+    index_bytes: usize,
     /// The size of the keys that are much too long for its partitions.
     long_key_bytes: usize,
     unfinished: UnfinishedFile,
@@ -222,14 +223,15 @@ impl OpenTable {
             file_bytes: 0,
             unmeasured_bytes: 0,
             indexed_bytes: 0,
-            partition_bytes: options.partition_bytes,
+            options,
+            index_bytes: 0,
             long_key_bytes: 0,
             unfinished,
         })
     }
 
     fn is_long(&self, key: &[u8]) -> bool {
-        partition_bytes_for(key) > 4 * self.partition_bytes
+        KEYS_PER_PARTITION * key.len() > 2 * self.options.partition_bytes
     }
 
     /// Returns whether the next key should begin a table with larger partitions.
@@ -241,6 +243,8 @@ impl OpenTable {
         if self.is_long(entry.key()) {
             self.long_key_bytes += entry.key().len();
         }
+        let block_bytes = self.options.block_bytes;
+        self.index_bytes += entry.key().len() * entry.bytes().min(block_bytes) / block_bytes;
         self.unmeasured_bytes += entry.bytes();
         self.indexed_bytes += entry.bytes().min(BLOCK_BYTES) as u64;
         self.writer.write(entry)?;

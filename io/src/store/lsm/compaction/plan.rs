@@ -9,7 +9,7 @@ use std::slice;
 use super::job::Job;
 use crate::store::lsm::hidden_api::Table;
 use crate::store::lsm::version::{Claim, Version, bytes_of, overlapping};
-use crate::store::lsm::writer::{BLOCK_BYTES, LONG_STRETCH_BYTES};
+use crate::store::lsm::writer::{BLOCK_BYTES, INDEX_BYTES_MAX, LONG_STRETCH_BYTES};
 
 /// The ratio of the sizes of two levels.
 const FANOUT: u64 = 4;
@@ -96,7 +96,9 @@ impl<'a> Planner<'a> {
                 for (end, table) in run.iter().enumerate().skip(start).take(BATCH.pow(3)) {
                     bytes += size(table);
                     largest = largest.max(size(table));
+                    // A table with a large index has ended early, and so would the result.
                     if largest >= small_bytes
+                        || table.index_bytes() >= INDEX_BYTES_MAX / 4
                         || bytes > self.bytes_max.min(self.table_bytes)
                         || (end > start && self.has_table_between(height, &run[end - 1], table))
                     {

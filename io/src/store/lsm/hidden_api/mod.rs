@@ -124,6 +124,11 @@ impl Table {
         TABLE_MEMORY_BYTES + pinned_bytes as usize + self.first_key().len() + self.last_key().len()
     }
 
+    /// Returns the size of the partitions of the index.
+    pub(super) fn index_bytes(&self) -> usize {
+        self.0.regions.index.map_or(0, |index| index.size() as usize)
+    }
+
     /// Returns the table's line in the list of tables.
     pub(super) fn listed(&self) -> ListedTable {
         ListedTable { id: self.id(), checksum: self.0.checksum().into_u128(), seqno: self.0.global_seqno() }
@@ -242,6 +247,8 @@ pub(super) struct TableFiles {
 pub(super) struct TableOptions {
     pub is_compressed: bool,
     pub has_filter: bool,
+    /// The size of the keys and values at which a block ends.
+    pub block_bytes: usize,
     /// The size of a partition of the index or of the filter.
     pub partition_bytes: usize,
 }
@@ -287,6 +294,7 @@ impl TableFiles {
         let writer = Writer::new(path.clone(), id, 0)?
             .use_partitioned_index()
             .use_partitioned_filter()
+            .use_data_block_size(options.block_bytes as u32)
             .use_meta_partition_size(options.partition_bytes as u32)
             .use_bloom_policy(BloomConstructionPolicy::BitsPerKey(bits))
             .use_data_block_compression(compression);

@@ -95,7 +95,12 @@ fn a_new_table_is_deleted_with_its_last_clone_unless_it_is_kept() {
     let files = TableFiles::new(directory.path().into(), LsmOptions::default());
     for is_kept in [false, true] {
         let (mut writer, path) = files
-            .create(TableOptions { partition_bytes: 4 << 10, is_compressed: is_kept, has_filter: is_kept })
+            .create(TableOptions {
+                block_bytes: 4 << 10,
+                partition_bytes: 4 << 10,
+                is_compressed: is_kept,
+                has_filter: is_kept,
+            })
             .unwrap();
         let (pointer, value) = Entry::new(b"a", Some(b"value")).into_pointer(b"to b", b"b");
         [pointer, value].into_iter().for_each(|entry| writer.write(entry).unwrap());

@@ -33,15 +33,17 @@ fn tables_with_the_longest_keys_keep_a_small_part_of_them_in_memory() {
     let disk = SmallDisk::new(1 << 40);
     let mut driven = Driven::on(&disk);
     let long_key = |number: u64| Bytes::from([&b"z"[..], &value(number, 4 << 10)].concat());
-    for flush in 0..3 {
-        let long = (1_000 * flush..1_000 * (flush + 1)).map(long_key);
+    for flush in 0..4 {
+        let long = (1_500 * flush..1_500 * (flush + 1)).map(long_key);
         driven.flush_keys(long.chain(["a".into()]).map(|key| (key, Some("v".into()))));
     }
     driven.work();
     driven.check();
     let (_, table_bytes) = driven.tree.memory_bytes();
     let memory_bytes = table_bytes + driven.compactor.sample_bytes.load(Ordering::Relaxed);
-    assert!(20 * (memory_bytes as u64) < driven.tree.version().bytes(), "{memory_bytes} bytes");
+    let version = driven.tree.version();
+    assert!(version.tables().all(|(_, table)| table.index_bytes() < 2 * writer::INDEX_BYTES_MAX));
+    assert!(20 * (memory_bytes as u64) < version.bytes(), "{memory_bytes} bytes");
 }
 
 #[test]
