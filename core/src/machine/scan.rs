@@ -38,7 +38,7 @@ pub struct Scan {
     reverse: bool,
     values: Values,
     /// The times of leases, if the entries show them as their TTLs.
-    leases: Option<LeaseTimes>,
+    leases: Option<Box<LeaseTimes>>,
     /// The number of records that were read, including those that have expired.
     stored_keys: u64,
     /// How many more entries to return. None: all.
@@ -165,7 +165,7 @@ impl Catalog {
     pub(crate) fn scan_to_count(&self, bucket: &BucketName, with_sizes: bool) -> Result<Scan, Error> {
         let values = if with_sizes { Values::Lengths } else { Values::Empty };
         let history = if with_sizes { self.buckets.histories.get(bucket) } else { None };
-        let leases = history.map(|history| LeaseTimes::of(history, self.generation));
+        let leases = history.map(|history| Box::new(LeaseTimes::of(history, self.generation)));
         Ok(Scan { values, leases, ..self.scan(bucket, &KeyRange::default(), 0, false, true)? })
     }
 }

@@ -221,7 +221,7 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
                 return Ok(Outcome::Answer(Ok(Reply::Buckets(vec![info]))));
             }
             let tallied = (!with_sizes).then(|| bucket.clone());
-            Position::Count(Arc::clone(view), catalog.scan_to_count(bucket, *with_sizes)?, tallied)
+            Position::Count(Arc::clone(view), catalog.scan_to_count(bucket, *with_sizes)?.into(), tallied)
         }
         ReadOp::ScanAt { bucket, range, limit, reverse, keys_only, at } => {
             Position::Past(PastScan::new(bucket, range.clone(), *limit, *reverse, *keys_only, *at).into())

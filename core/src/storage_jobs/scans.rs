@@ -36,7 +36,7 @@ pub(super) struct Cursor {
 pub(super) enum Position {
     Keys(Arc<StateView>, Scan),
     /// A scan of all keys, and the bucket that keeps their number as its tally.
-    Count(Arc<StateView>, Scan, Option<BucketName>),
+    Count(Arc<StateView>, Box<Scan>, Option<BucketName>),
     Export(Arc<StateView>, Box<Export>),
     Elements(Arc<StateView>, Box<ElementScan>),
     Past(Box<PastScan>),
@@ -53,7 +53,8 @@ impl ReadPage {
     pub(super) fn with_narrow_view(mut self) -> ReadPage {
         let Some(Cursor { group, position }) = &mut self.rest else { return self };
         let (view, range) = match position {
-            Position::Keys(view, scan) | Position::Count(view, scan, _) => (view, scan.rest()),
+            Position::Keys(view, scan) => (view, scan.rest()),
+            Position::Count(view, scan, _) => (view, scan.rest()),
             Position::Export(view, _) | Position::Elements(view, _) => (view, group_range(*group)),
             Position::Past(_) => return self,
         };

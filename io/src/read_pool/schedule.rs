@@ -29,7 +29,7 @@ const LATE_MAX: Duration = Duration::from_micros(100);
 /// The kinds of jobs, the most urgent first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Fetches a key that a write will read.
+    /// Fetches a key that a write will read, or frees views.
     Prefetch,
     /// Reads a few keys.
     Keys,

@@ -182,8 +182,9 @@ impl Reads {
         handle.metrics().memory.report_scans(self.reader.pinned_bytes());
         if !views.is_empty() {
             handle.push(Input::Storage(self.reader.report(Vec::new())));
-            // The last view of a write buffer frees it. If this lane hangs, no further scan ends.
-            self.pool.submit([(Lane::Ranges, ClientId::default(), Box::new(move || drop(views)) as Job)]);
+            // The last view of a write buffer frees it. That must not wait for a turn behind the scans of all clients,
+            // whose views would pile up meanwhile.
+            self.pool.submit([(Lane::Prefetch, ClientId::default(), Box::new(move || drop(views)) as Job)]);
         }
     }
 }

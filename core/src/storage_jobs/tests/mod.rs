@@ -9,6 +9,7 @@ mod large_writes;
 mod links;
 mod lost_states;
 mod persists;
+mod pinned_views;
 mod scans;
 mod scrubs;
 mod snapshots;

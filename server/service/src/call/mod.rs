@@ -290,6 +290,11 @@ impl<B: Backend> Call<B> {
         Ok(())
     }
 
+    /// Returns the memory that was reserved for a reply which has not come.
+    pub(crate) fn release_reply(&self) {
+        self.reply.take();
+    }
+
     /// Waits until there is memory for the next part of the reply, which will have this size.
     pub async fn reserve_part(&self, bytes: usize) -> Result<(), Error> {
         if bytes > SMALL_REPLY_BYTES_MAX {

@@ -45,8 +45,11 @@ pub type PageWithCall<B = crate::AnyBackend> = (Page, Call<B>);
 
 type Fetching<B> = Pin<Box<dyn Future<Output = Result<PageWithCall<B>, Error>>>>;
 
-/// The pauses before a scan tries again to begin, while the views of others take all room.
-const PAUSES_MS: [u64; 6] = [20, 50, 100, 200, 500, 1_000];
+/// While the views of others take all room, a scan tries again to begin after pauses that grow between these times.
+const PAUSE_MS_MIN: u64 = 20;
+const PAUSE_MS_MAX: u64 = 320;
+/// It gives up this long before its deadline, so that its caller learns the reason.
+const GIVES_UP_BEFORE_MS: u64 = 500;
 
 /// The read with which a scan has begun.
 struct First {
@@ -58,7 +61,7 @@ struct First {
 
 impl First {
     async fn page<B: Backend>(&self, call: &Call<B>) -> Result<Page, Error> {
-        let mut pauses_ms = PAUSES_MS.into_iter();
+        let mut pause_ms = PAUSE_MS_MIN;
         let began_ms = runtime::now().mono_ms;
         loop {
             let error = match call.ask(self.operation.clone()).await {
@@ -70,10 +73,13 @@ impl First {
                 reply => return Page::from_reply(reply?),
             };
             let left_ms = call.left_ms().saturating_sub(runtime::now().mono_ms - began_ms);
-            match pauses_ms.next() {
-                Some(pause_ms) if 2 * pause_ms < left_ms => runtime::sleep(Duration::from_millis(pause_ms)).await,
-                _ => return Err(error),
+            if pause_ms + GIVES_UP_BEFORE_MS > left_ms {
+                return Err(error);
             }
+            // The scans that it waits for need that memory for their pages.
+            call.release_reply();
+            runtime::sleep(Duration::from_millis(pause_ms)).await;
+            pause_ms = PAUSE_MS_MAX.min(2 * pause_ms);
         }
     }
 }

@@ -54,7 +54,7 @@ fn work_on_keys_reads_no_values() {
     {
         for number in 0..keys {
             let path = format!("PUT /v1/buckets/{bucket}/keys/{prefix}{number}");
-            client.request(&path, "", &"v".repeat(VALUE_BYTES)).json(200);
+            client.request(&path, "", "v".repeat(VALUE_BYTES)).json(200);
         }
     }
     let keys: String = (0..KEYS / 2).map(|number| format!(" k{number}")).collect();
