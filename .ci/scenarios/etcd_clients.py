@@ -18,8 +18,9 @@ def grants(cluster):
     check_refused(Etcdctl(cluster.nodes, "wrong"), "get k", "authentication failed")
     lease = writer("lease grant 600").split()[1]
     revision = writer.json(f"put k 2 --lease={lease}")["header"]["revision"]
-    for command in ("put k 3", "del k", "lease grant 5", f"lease revoke {lease}", "lock door true"):
+    for command in ("put k 3", "del k", f"lease revoke {lease}", "lock door true"):
         check_refused(reader, command, "permission denied")
+    check("granted" in reader("lease grant 5"), "a reader may have a lease of its own")
     check_refused(reader, "txn", "permission denied", "\nget k\n\ndel k\n\n")
     check_refused(writer, f"compaction {revision}", "permission denied")
     check_equal((reader("get k"), reader("txn", "\nget k\n\n\n")), ("k 2", "SUCCESS k 2"), "a reader reads")
