@@ -1,5 +1,6 @@
 //! The scans that have more than one page. Each keeps the view of its first page. Their number is
-//! limited, and so is the memory that these views keep. Idle ones are closed. The scan of a bucket with history only keeps its position.
+//! limited, and so is the memory that these views keep. Idle ones are closed. The scan of a bucket with
+//! history only keeps its position.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -48,7 +48,7 @@ type Fetching<B> = Pin<Box<dyn Future<Output = Result<PageWithCall<B>, Error>>>>
 /// While the views of others take all room, a scan tries again to begin after pauses that grow between these times.
 const PAUSE_MS_MIN: u64 = 20;
 const PAUSE_MS_MAX: u64 = 320;
-/// It gives up this long before its deadline, so that its caller learns the reason.
+/// A waiting scan gives up this long before its deadline, so that its caller learns the reason.
 const GIVES_UP_BEFORE_MS: u64 = 500;
 
 /// The read with which a scan has begun.
