@@ -1,15 +1,18 @@
 //! The busiest keys and clients of the last minute, from a sample of the calls.
 //!
 //! A quiet thread counts each call. A busy one skips a random number of calls, and counts the next for all of them.
+//! A sample of a known key and client allocates nothing, so a call costs the same at any rate.
 
 use std::cell::Cell;
 use std::collections::HashMap;
-use std::hash::Hash;
+use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drey_client::proto::{BusyClient, BusyKey};
 use drey_io::runtime;
+
+use super::calls::printable_key;
 
 /// A thread aims at one sample in about this time.
 const SAMPLE_INTERVAL_MS: u64 = 4;
@@ -76,24 +79,24 @@ pub(super) fn draw(count: usize) -> Option<Drawn> {
 }
 
 /// The connections that count as one client.
-#[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct ClientKey {
+#[derive(Hash)]
+pub(super) struct ClientKey<'a> {
     pub(super) host: IpAddr,
-    pub(super) name: String,
-    pub(super) identity: String,
+    pub(super) name: &'a str,
+    pub(super) identity: &'a str,
     pub(super) protocol: &'static str,
-    pub(super) bucket: String,
+    pub(super) bucket: &'a str,
 }
 
-/// The counts of the current period, and of the one before.
-struct Counts<K> {
+/// The counts of the current period, and of the one before. Each is found by a hash, and has a description `D`.
+struct Counts<D> {
     period: u64,
-    current: HashMap<K, u64>,
-    former: HashMap<K, u64>,
+    current: HashMap<u64, (D, u64)>,
+    former: HashMap<u64, (D, u64)>,
 }
 
-impl<K: Clone + Eq + Hash> Counts<K> {
-    fn new() -> Mutex<Counts<K>> {
+impl<D: Clone> Counts<D> {
+    fn new() -> Mutex<Counts<D>> {
         Mutex::new(Counts { period: 0, current: HashMap::new(), former: HashMap::new() })
     }
 
@@ -107,75 +110,81 @@ impl<K: Clone + Eq + Hash> Counts<K> {
     }
 
     /// If there are too many, the rarer half goes. A busy key has outgrown that half by then.
-    fn add(&mut self, key: K, calls: u64, now_ms: u64) {
+    fn add(&mut self, hash: u64, describe: impl FnOnce() -> D, calls: u64, now_ms: u64) {
         self.advance(now_ms);
-        *self.current.entry(key).or_default() += calls;
+        self.current.entry(hash).or_insert_with(|| (describe(), 0)).1 += calls;
         if self.current.len() > COUNTS_MAX {
-            let mut counts: Vec<u64> = self.current.values().copied().collect();
+            let mut counts: Vec<u64> = self.current.values().map(|(_, count)| *count).collect();
             let median = *counts.select_nth_unstable(COUNTS_MAX / 2).1;
-            self.current.retain(|_, count| *count > median);
+            self.current.retain(|_, (_, count)| *count > median);
         }
     }
 
     /// Like [`Counts::add`], but a first sample counts as one call. In a bulk load, it stands for many other keys.
-    fn add_if_repeated(&mut self, key: K, calls: u64, now_ms: u64) {
+    fn add_if_repeated(&mut self, hash: u64, describe: impl FnOnce() -> D, calls: u64, now_ms: u64) {
         self.advance(now_ms);
-        let is_known = self.current.contains_key(&key) || self.former.contains_key(&key);
-        self.add(key, if is_known { calls } else { 1 }, now_ms);
+        let is_known = self.current.contains_key(&hash) || self.former.contains_key(&hash);
+        self.add(hash, describe, if is_known { calls } else { 1 }, now_ms);
     }
 
     /// Returns the calls per second, in no order.
-    fn rates(&mut self, now_ms: u64) -> impl Iterator<Item = (K, f64)> + use<K> {
+    fn rates(&mut self, now_ms: u64) -> impl Iterator<Item = (D, f64)> + use<D> {
         self.advance(now_ms);
         let mut sums = self.current.clone();
-        self.former.iter().for_each(|(key, calls)| *sums.entry(key.clone()).or_default() += calls);
+        for (hash, (description, calls)) in &self.former {
+            sums.entry(*hash).or_insert_with(|| (description.clone(), 0)).1 += calls;
+        }
         let covered_ms = now_ms % PERIOD_MS + if self.period > 0 { PERIOD_MS } else { 0 };
-        sums.into_iter().map(move |(key, calls)| (key, calls as f64 * 1e3 / covered_ms.max(1_000) as f64))
+        sums.into_values().map(move |(it, calls)| (it, calls as f64 * 1e3 / covered_ms.max(1_000) as f64))
     }
 }
 
 /// The busiest keys and clients of a node.
 pub(super) struct Busiest {
-    /// The calls by bucket and key.
-    keys: Mutex<Counts<(String, String)>>,
-    clients: Mutex<Counts<ClientKey>>,
+    /// The hashes have a secret, so that no client can have its calls counted for another one.
+    hasher: RandomState,
+    keys: Mutex<Counts<BusyKey>>,
+    clients: Mutex<Counts<BusyClient>>,
 }
 
 impl Default for Busiest {
     fn default() -> Busiest {
-        Busiest { keys: Counts::new(), clients: Counts::new() }
+        Busiest { hasher: RandomState::new(), keys: Counts::new(), clients: Counts::new() }
     }
 }
 
-fn locked<K>(counts: &Mutex<Counts<K>>) -> MutexGuard<'_, Counts<K>> {
+fn locked<D>(counts: &Mutex<Counts<D>>) -> MutexGuard<'_, Counts<D>> {
     counts.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Busiest {
     /// Counts a sample. An empty key is none.
-    pub(super) fn count(&self, client: ClientKey, key: String, calls: u64) {
+    pub(super) fn count(&self, client: &ClientKey<'_>, key: &[u8], calls: u64) {
         let now_ms = runtime::now().mono_ms;
         if !key.is_empty() {
-            locked(&self.keys).add_if_repeated((client.bucket.clone(), key), calls, now_ms);
+            let describe =
+                || BusyKey { bucket: client.bucket.to_owned(), key: printable_key(key), calls_per_second: 0.0 };
+            locked(&self.keys).add_if_repeated(self.hasher.hash_one((client.bucket, key)), describe, calls, now_ms);
         }
-        locked(&self.clients).add(client, calls, now_ms);
+        let describe = || BusyClient {
+            host: client.host.to_string(),
+            name: client.name.to_owned(),
+            identity: client.identity.to_owned(),
+            protocol: client.protocol.to_owned(),
+            bucket: client.bucket.to_owned(),
+            calls_per_second: 0.0,
+        };
+        locked(&self.clients).add(self.hasher.hash_one(client), describe, calls, now_ms);
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = BusyKey> {
         let rates = locked(&self.keys).rates(runtime::now().mono_ms);
-        rates.map(|((bucket, key), calls_per_second)| BusyKey { bucket, key, calls_per_second })
+        rates.map(|(key, calls_per_second)| BusyKey { calls_per_second, ..key })
     }
 
     pub(super) fn clients(&self) -> impl Iterator<Item = BusyClient> {
         let rates = locked(&self.clients).rates(runtime::now().mono_ms);
-        rates.map(|(ClientKey { host, name, identity, protocol, bucket }, calls_per_second)| BusyClient {
-            host: host.to_string(),
-            name,
-            identity,
-            protocol: protocol.to_owned(),
-            bucket,
-            calls_per_second,
-        })
+        rates.map(|(client, calls_per_second)| BusyClient { calls_per_second, ..client })
     }
 }
 
@@ -186,8 +195,8 @@ mod tests {
     #[test]
     fn the_keys_of_a_bulk_load_do_not_push_out_a_busy_key() {
         let mut counts = Counts::new().into_inner().unwrap();
-        (0..20).for_each(|_| counts.add_if_repeated(0, 1, 0));
-        (1..5_000).for_each(|key| counts.add_if_repeated(key, STRIDE_MAX, 1));
+        (0..20).for_each(|_| counts.add_if_repeated(0, || 0, 1, 0));
+        (1..5_000).for_each(|key| counts.add_if_repeated(key, || key, STRIDE_MAX, 1));
         assert_eq!(counts.rates(1_000).max_by(|one, other| one.1.total_cmp(&other.1)), Some((0, 20.0)));
     }
 
@@ -197,7 +206,8 @@ mod tests {
         // 100,000 calls a second for 20 s. Every tenth is on key 0.
         for call in 1..=2_000_000_u64 {
             if let Some(drawn) = sampler.draw(1, || call / 100) {
-                counts.add_if_repeated(if call % 10 == 0 { 0 } else { call }, drawn.calls, call / 100);
+                let key = if call % 10 == 0 { 0 } else { call };
+                counts.add_if_repeated(key, || key, drawn.calls, call / 100);
                 samples += 1;
                 assert!(counts.current.len() <= COUNTS_MAX);
             }

@@ -92,14 +92,15 @@ impl<B: Backend> Call<B> {
         let is_shown_to_tenants = !ended.bucket().is_some_and(is_stranger);
         let count = ended.commands.count();
         if let Some(drawn) = drawn.filter(|_| is_shown_to_tenants) {
+            let privileges = self.privileges();
             let client = busiest::ClientKey {
                 host: self.caller().address().ip(),
-                name: ended.commands.client_name(),
-                identity: self.identity_name(),
+                name: &ended.commands.client_name(),
+                identity: privileges.as_ref().map_or("", |privileges| &privileges.user.name),
                 protocol: self.protocol.name(),
-                bucket: ended.bucket_name().to_owned(),
+                bucket: ended.bucket_name(),
             };
-            records.busiest.count(client, printable_key(ended.key(drawn.place)), drawn.calls);
+            records.busiest.count(&client, ended.key(drawn.place), drawn.calls);
         }
         if is_slow && is_shown_to_tenants {
             records
