@@ -127,6 +127,7 @@ pub mod internal {
     pub use crate::memory::{MemoryPlan, spare_memory};
     pub use crate::metrics::log_writes::LogProgress;
     pub use crate::metrics::peer_traffic::PeerTraffic;
+    pub use crate::metrics::usage::resident_bytes;
     pub use crate::node::key_counts::{KeyCount, recent_count};
     pub use crate::node::known_indexes::{Fingerprint, IndexSaver, IndexUse, KnownIndexes};
     pub use crate::node::program_state::state_of;

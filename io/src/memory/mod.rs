@@ -180,6 +180,11 @@ impl MemoryPlan {
         self.budget / 16
     }
 
+    /// Returns how many full segments each shard's log may keep. Their entries are in memory, too.
+    pub(crate) fn log_segments(self, shards: u32, segment_bytes: u64) -> usize {
+        to_usize(self.budget / 12 / u64::from(shards) / segment_bytes.max(1)).max(1)
+    }
+
     /// Returns each shard's part for the entries that are not applied yet.
     pub(crate) fn backlog_bytes(self, shards: u32) -> usize {
         to_usize(self.budget / 16 / u64::from(shards))
@@ -294,6 +299,12 @@ mod tests {
         assert_eq!(MemoryPlan::new(8 << 30).running_tasks(), 8);
         assert_eq!([1, 2, 8, 64].map(|cores| MemoryPlan::new(8 << 30).store_threads(cores)), [1, 2, 5, 8]);
         assert_eq!(MemoryPlan::new(768 << 20).store_threads(64), 1);
+    }
+
+    #[test]
+    fn a_small_budget_keeps_a_shorter_log() {
+        let segments = |mebibytes: u64, shards| MemoryPlan::new(mebibytes << 20).log_segments(shards, 16 << 20);
+        assert_eq!([segments(128, 1), segments(384, 1), segments(768, 2), segments(768, 8)], [1, 2, 2, 1]);
     }
 
     /// All data can be in the buckets of one shard.

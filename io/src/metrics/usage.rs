@@ -76,9 +76,19 @@ fn process() -> Process {
 
 /// Returns the resident memory that holds files, which is mostly the program's code. Only Linux tells it.
 pub(crate) fn mapped_file_bytes() -> usize {
-    let pages = fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let shared_pages = pages.split_whitespace().nth(2).and_then(|pages| pages.parse::<usize>().ok());
-    shared_pages.unwrap_or(0) * rustix::param::page_size()
+    memory_size(2)
+}
+
+/// Returns the resident memory of the process. Only Linux tells it.
+pub fn resident_bytes() -> u64 {
+    memory_size(1) as u64
+}
+
+/// Returns a field of `/proc/self/statm` in bytes, or 0.
+fn memory_size(field: usize) -> usize {
+    let sizes = fs::read_to_string("/proc/self/statm").unwrap_or_default();
+    let pages = sizes.split_whitespace().nth(field).and_then(|pages| pages.parse::<usize>().ok());
+    pages.unwrap_or(0) * rustix::param::page_size()
 }
 
 /// Returns when the process started, as time since 1970.

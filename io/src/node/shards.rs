@@ -143,7 +143,11 @@ fn core_config(config: &Config, shared: &Shared, shard: ShardId) -> drey_core::C
         format: FORMAT,
         founders: if shared.identity.joined { Vec::new() } else { shared.identity.first_members() },
         timing: config.timing,
-        log: LogLimits { catch_up_bytes_max: catch_up_bytes / u64::from(shared.shards), ..config.log },
+        log: LogLimits {
+            catch_up_bytes_max: catch_up_bytes / u64::from(shared.shards),
+            segments_kept: config.log.segments_kept.min(memory.log_segments(shared.shards, config.log.segment_bytes)),
+            ..config.log
+        },
         transfer: TransferLimits { bytes_per_second: config.snapshot_rate, ..TransferLimits::default() },
         scrub: config.scrub,
         changes_bytes_max: (change_bytes / u64::from(shared.shards)) as usize,

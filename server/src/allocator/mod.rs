@@ -25,6 +25,10 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BUDGET_BYTES_PER_INTERVAL: u64 = 512 << 20;
 const BUSY_INTERVALS_MIN: u64 = 2;
 const BUSY_INTERVALS_MAX: u64 = 30;
+/// A node whose resident memory exceeds this part of its budget cannot wait. It returns freed memory at each check.
+const TIGHT_BUDGET_PERCENT: u64 = 66;
+/// How often a node checks that in an interval, if it has been busy.
+const BUSY_CHECKS_PER_INTERVAL: u32 = 20;
 /// A node is idle if it uses less CPU time than this in an interval.
 const IDLE_CPU_TIME: Duration = Duration::from_millis(100);
 
@@ -56,31 +60,44 @@ pub(crate) fn return_freed_memory() {
     large_blocks::always_map();
     #[cfg(target_os = "linux")]
     data_limit::add_arena();
-    let collect = || {
+    let work = || {
         // SAFETY: any thread may call it at any time. Without it, collecting does nothing in a
         // thread that has never allocated.
         unsafe { mi_thread_init() };
         // SAFETY: the option exists, and other threads read either its old or its new value.
         unsafe { mi_option_set(PURGE_DELAY, PURGE_DELAY_MS) };
+        let mut busy_intervals = 0;
         loop {
-            let is_idle = |_| cpu_time_in(INTERVAL) < IDLE_CPU_TIME;
-            if !(0..BUSY_INTERVALS_MIN).any(is_idle) {
-                let intervals = (drey_io::memory_budget() / BUDGET_BYTES_PER_INTERVAL).min(BUSY_INTERVALS_MAX);
-                (BUSY_INTERVALS_MIN..intervals).any(is_idle);
+            let checks = if busy_intervals > 0 { BUSY_CHECKS_PER_INTERVAL } else { 1 };
+            let is_idle = cpu_time_of_interval(checks) < IDLE_CPU_TIME;
+            busy_intervals = if is_idle { 0 } else { busy_intervals + 1 };
+            let intervals = drey_io::memory_budget() / BUDGET_BYTES_PER_INTERVAL;
+            if busy_intervals % intervals.clamp(BUSY_INTERVALS_MIN, BUSY_INTERVALS_MAX) == 0 {
+                collect();
             }
-            // SAFETY: any thread may call it at any time. It collects this thread's own heap and
-            // memory that no thread uses.
-            unsafe { mi_collect(true) };
         }
     };
     // If the thread cannot start, the node works, but uses more memory.
-    drop(thread::Builder::new().name("drey-memory".to_owned()).spawn(collect));
+    drop(thread::Builder::new().name("drey-memory".to_owned()).spawn(work));
 }
 
-/// Sleeps, and returns the CPU time that the process has used meanwhile.
-fn cpu_time_in(interval: Duration) -> Duration {
+fn collect() {
+    // SAFETY: any thread may call it at any time. It collects this thread's own heap and
+    // memory that no thread uses.
+    unsafe { mi_collect(true) };
+}
+
+/// Sleeps for an interval, and returns the CPU time that the process has used meanwhile. Between its `checks` parts, it
+/// returns freed memory if the budget is tight.
+fn cpu_time_of_interval(checks: u32) -> Duration {
     let cpu_time = || Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default();
     let before = cpu_time();
-    thread::sleep(interval);
+    for _ in 1..checks {
+        thread::sleep(INTERVAL / checks);
+        if drey_io::internal::resident_bytes() > drey_io::memory_budget() / 100 * TIGHT_BUDGET_PERCENT {
+            collect();
+        }
+    }
+    thread::sleep(INTERVAL / checks);
     cpu_time().saturating_sub(before)
 }
