@@ -23,7 +23,7 @@ use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::typed::Entry;
 use crate::sorted::SortedMap;
 use crate::storage_jobs::StateView;
-use crate::store::{Detail, StoreError};
+use crate::store::StoreError;
 use crate::types::{GroupId, LogIndex, Version};
 
 /// About the memory of an entry in addition to its key and value.
@@ -187,9 +187,14 @@ impl Source {
         (!self.has_inherited_ttl).then_some(self.predecessor.chain)
     }
 
+    /// Returns whether the predecessor has written a key, so that the view's entry is outdated.
+    pub(super) fn is_being_written(&self, key: &Key) -> bool {
+        self.predecessor.written.contains_key(key)
+    }
+
     /// Fails if the version of a key is not known yet. The round then runs again, after its predecessor.
     pub(super) fn check_has_version(&mut self, key: &Key) -> Result<(), Unread> {
-        let is_known = !self.predecessor.written.contains_key(key);
+        let is_known = !self.is_being_written(key);
         let unknown = || Error::NotReady("a watched key is being written".to_owned());
         self.reads.check(Ok(is_known.then_some(()).ok_or_else(unknown)))
     }
@@ -310,7 +315,7 @@ impl Source {
             // The overlay asks once for each key. As the only owner of the pages, it edits them in place.
             return Ok(Some((entry, self.predecessor.heads.remove(key))));
         }
-        let record = self.find(key, Detail::Values)?;
+        let record = self.find(key)?;
         let key = key.as_bytes();
         let bytes = key.len() + record.as_ref().map_or(0, |record| record.value.len());
         self.reads.count(bytes)?;
@@ -326,20 +331,28 @@ impl Source {
         Ok(Some((Entry { ttl_ms: lease_ttl_ms.or(entry.ttl_ms), ..entry }, head)))
     }
 
-    /// Returns the version of a key, or 0 if it does not exist.
-    pub(super) fn version(&mut self, key: &Key) -> Result<Version, Unread> {
-        let record = self.find(key, Detail::Outlines)?;
-        self.reads.count(key.as_bytes().len())?;
-        Ok(record.map_or(Version(0), |record| record.version))
-    }
-
-    fn find(&mut self, key: &Key, detail: Detail) -> Result<Option<ValueRecord>, Unread> {
+    /// Returns the entry of a key that is not being written, with the length of its value in place of that.
+    pub(super) fn outline(&mut self, key: &Key) -> Result<Option<Entry>, Unread> {
+        let now_ms = self.clock().now_ms;
         let Source { view, bucket, reads, .. } = self;
         let catalog = reads.check(view.catalog(self.group).map(Ok))?;
-        let record = reads.check(Failure::split(match detail {
-            Detail::Values => catalog.find_record(&*view.store, bucket, key.as_bytes()),
-            Detail::Outlines => catalog.find_record_without_value(&*view.store, bucket, key.as_bytes()),
-        }))?;
+        let (record, entry) =
+            reads.check(Failure::split(catalog.find_outline(&*view.store, bucket, key, now_ms)))?.unzip();
+        reads.count(key.as_bytes().len())?;
+        Ok(self.unless_expired(record)?.and(entry))
+    }
+
+    fn find(&mut self, key: &Key) -> Result<Option<ValueRecord>, Unread> {
+        let Source { view, bucket, reads, .. } = self;
+        let catalog = reads.check(view.catalog(self.group).map(Ok))?;
+        let record = reads.check(Failure::split(catalog.find_record(&*view.store, bucket, key.as_bytes())))?;
+        self.unless_expired(record)
+    }
+
+    /// Counts the lookup of a record, and returns it if its key exists at the moment of the round.
+    fn unless_expired(&mut self, record: Option<ValueRecord>) -> Result<Option<ValueRecord>, Unread> {
+        let Source { view, bucket, reads, .. } = self;
+        let catalog = reads.check(view.catalog(self.group).map(Ok))?;
         self.shared.meter.count(steps_for(record.as_ref().map_or(0, |record| record.value.len())));
         if catalog.frozen_ms(bucket).is_some() {
             return Ok(record);

@@ -94,20 +94,28 @@ impl Catalog {
             Ok(data) => data,
             Err(error) => return Ok(Err(error)),
         };
-        let clock_ms = clock_ms.max(self.clock_ms);
-        let read = |key: &Key| {
-            let store_key = data.key(key.as_bytes());
-            let Some(record) = reader.get_outline(&store_key)? else { return Ok(None) };
-            let (outline, loaded) =
-                KeyOutline::decode(record.borrowed()).map_err(|error| damaged(&store_key, error))?;
-            if !outline.header.lives_at(self.hidden_ms(bucket)) {
-                return Ok(None);
-            }
-            let entry = outline.entry(key.as_bytes().clone(), loaded, clock_ms);
-            let ttl_ms = self.lease_ttl_ms(reader, bucket, outline.header.lineage, clock_ms)?.or(entry.ttl_ms);
-            Ok(Some(Entry { ttl_ms, ..entry }))
-        };
+        let read = |key: &Key| Ok(self.read_outline(reader, bucket, &data, key, clock_ms)?.map(|(_, entry)| entry));
         Failure::split(read_entries((keys, None), &read).map(Reply::Entries))
+    }
+
+    fn read_outline(
+        &self,
+        reader: &dyn Read,
+        bucket: &BucketName,
+        data: &DataPrefix,
+        key: &Key,
+        clock_ms: u64,
+    ) -> Result<Option<(ValueRecord, Entry)>, StoreError> {
+        let store_key = data.key(key.as_bytes());
+        let Some(record) = reader.get_outline(&store_key)? else { return Ok(None) };
+        let (outline, loaded) = KeyOutline::decode(record.borrowed()).map_err(|error| damaged(&store_key, error))?;
+        if !outline.header.lives_at(self.hidden_ms(bucket)) {
+            return Ok(None);
+        }
+        let clock_ms = clock_ms.max(self.clock_ms);
+        let entry = outline.entry(key.as_bytes().clone(), loaded, clock_ms);
+        let ttl_ms = self.lease_ttl_ms(reader, bucket, outline.header.lineage, clock_ms)?.or(entry.ttl_ms);
+        Ok(Some((outline.record_without_value(), Entry { ttl_ms, ..entry })))
     }
 
     pub(crate) fn list_buckets(&self, reader: &dyn Read, prefix: &str) -> Answer {
@@ -188,15 +196,15 @@ impl Catalog {
         Ok(record.filter(|record| record.lives_at(self.hidden_ms(name))))
     }
 
-    /// Like [`Catalog::find_record`], with an empty value.
-    pub(crate) fn find_record_without_value(
+    /// Like [`Catalog::find_record`], with an empty value. Also returns the entry that [`Catalog::outlines`] would.
+    pub(crate) fn find_outline(
         &self,
         reader: &dyn Read,
         name: &BucketName,
-        key: &[u8],
-    ) -> Result<Option<ValueRecord>, Failure> {
-        let record = KeyOutline::read(reader, &self.data_of(name)?.key(key))?.map(KeyOutline::record_without_value);
-        Ok(record.filter(|record| record.lives_at(self.hidden_ms(name))))
+        key: &Key,
+        clock_ms: u64,
+    ) -> Result<Option<(ValueRecord, Entry)>, Failure> {
+        Ok(self.read_outline(reader, name, &self.data_of(name)?, key, clock_ms)?)
     }
 
     /// Returns the time after which a key ends with its lease, which its [record](Self::find_record) does not tell.

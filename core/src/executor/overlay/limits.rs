@@ -1,6 +1,7 @@
 //! The means by which an interpreter keeps its commands within their limits, and without effects beyond.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry::{Occupied, Vacant};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -13,6 +14,7 @@ use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::deletions::TaskPosition;
 use crate::name::Key;
 use crate::operation::replication::Token;
+use crate::operation::typed::Entry;
 use crate::system::access::BucketRights;
 use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_FORKS;
@@ -52,6 +54,10 @@ pub trait TaskView {
     /// Returns the version of a key, which is 0 if it does not exist. Unlike [`Overlay::get`], it keeps no
     /// value in memory.
     fn current_version(&mut self, key: &Key) -> Result<Version, Unread>;
+
+    /// Like [`Overlay::entry`], for a caller that needs only the type, the size and the time to live of a key. It loads no
+    /// value. Unlike [`TaskView::current_version`], it need not wait for the commit of an earlier round.
+    fn outline(&mut self, key: &Key) -> Result<Option<&Entry>, Unread>;
 
     /// Returns the functions of the bucket, which are empty if it has none. They are at least as new as the
     /// task, but no comparison covers them.
@@ -156,17 +162,21 @@ impl TaskView for Overlay {
         if let Some(source) = self.source.as_mut().filter(|_| !self.written.contains_key(key)) {
             source.check_has_version(key)?;
         }
-        let is_known = self.written.contains_key(key) || self.read.contains_key(key);
-        let source = match &mut self.source {
-            Some(source) if !is_known => source,
-            _ => return Ok(self.entry(key)?.map_or(Version(0), |entry| entry.version)),
+        Ok(self.outline(key)?.map_or(Version(0), |entry| entry.version))
+    }
+
+    fn outline(&mut self, key: &Key) -> Result<Option<&Entry>, Unread> {
+        let is_known =
+            self.pending.by_key.contains_key(key) || self.written.contains_key(key) || self.read.contains_key(key);
+        if is_known || self.source.as_ref().is_none_or(|source| source.is_being_written(key)) {
+            return self.entry(key);
+        }
+        self.check_rights(|rights| rights.knows(key.as_bytes()));
+        let outline = match self.outlines.entry(key.clone()) {
+            Occupied(known) => known.into_mut(),
+            Vacant(place) => place.insert(self.source.as_mut().ok_or(Unread)?.outline(key)?),
         };
-        let version = match self.probed.get(key) {
-            Some(version) => *version,
-            None => source.version(key)?,
-        };
-        self.probed.insert(key.clone(), version);
-        Ok(version)
+        Ok(outline.as_ref())
     }
 
     fn functions(&mut self) -> Result<Bytes, Unread> {

@@ -66,8 +66,8 @@ pub struct Overlay {
     written: BTreeMap<Key, Option<Entry>>,
     /// The keys that the current task was the first to read.
     newly_read: Vec<Key>,
-    /// The keys of which the current task only knows the version.
-    probed: BTreeMap<Key, Version>,
+    /// The keys that the current task has read without their values.
+    outlines: BTreeMap<Key, Option<Entry>>,
     savepoint: Savepoint,
     write_count: u64,
     /// The written keys that still have a time to live from before the round.
@@ -283,7 +283,8 @@ impl Overlay {
 
     /// Deletes a key. Returns whether it existed.
     pub fn delete(&mut self, key: &Key) -> Result<bool, Unread> {
-        let existed = self.entry(key)?.is_some();
+        let has_value = self.outline(key)?.is_some_and(|outline| outline.collection().is_none());
+        let existed = has_value || self.entry(key)?.is_some();
         match self.head(key) {
             Some(found) => self.note_deletion(Deleted::Collection(key.as_bytes(), found.head.kind)),
             None if !existed => self.note_deletion(Deleted::MissingKey(key.as_bytes())),
@@ -440,20 +441,18 @@ impl Overlay {
     }
 
     pub(super) fn is_untouched_by_task(&self) -> bool {
-        self.newly_read.is_empty() && self.probed.is_empty() && self.pending.by_key.is_empty()
+        self.newly_read.is_empty() && self.outlines.is_empty() && self.pending.by_key.is_empty()
     }
 
     /// Returns the comparisons and operations that a task adds to its round. Later tasks see its
     /// writes.
     pub(super) fn end_task(&mut self) -> Edits {
         let is_admitted = self.admit_to_full_bucket();
-        let comparison = |key: Key| {
-            let version = self.read[&key].as_ref().map_or(Version(0), |entry| entry.version);
-            Expected { key, version }
-        };
+        let version_of = |entry: &Option<Entry>| entry.as_ref().map_or(Version(0), |entry| entry.version);
+        let comparison = |key: Key| Expected { version: version_of(&self.read[&key]), key };
         let mut compare: Vec<Expected> = self.newly_read.drain(..).map(comparison).collect();
-        let only_probed = std::mem::take(&mut self.probed).into_iter().filter(|(key, _)| !self.read.contains_key(key));
-        compare.extend(only_probed.map(|(key, version)| Expected { key, version }));
+        let outlines = std::mem::take(&mut self.outlines).into_iter().filter(|(key, _)| !self.read.contains_key(key));
+        compare.extend(outlines.map(|(key, outline)| Expected { key, version: version_of(&outline) }));
         let operations = self.operations();
         let (Writes { by_key, growth, .. }, mut steps) =
             (std::mem::take(&mut self.pending), std::mem::take(&mut self.steps));

@@ -36,7 +36,6 @@ mod unsupported;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use drey_core::Version;
 use drey_core::executor::internal::TaskView;
 use drey_core::internal::Entry;
 use drey_core::limits::BATCH_OPS_MAX;
@@ -395,12 +394,13 @@ impl Command {
             Action::Read(_) if !self.needs_values() => {
                 let exists = |name| {
                     view.spend(1)?;
-                    Ok(i64::from(view.current_version(&key(name)?)? != Version(0)))
+                    Ok(i64::from(view.outline(&key(name)?)?.is_some()))
                 };
                 self.keys(arguments).map(exists).sum::<Result<_, Stop>>().map(Value::Integer)
             }
             Action::Read(reply) => {
-                let found = self.keys(arguments).map(|name| Ok(view.entry(&key(name)?)?.cloned()));
+                let read = if self.reads_outlines() { Overlay::outline } else { Overlay::entry };
+                let found = self.keys(arguments).map(|name| Ok(read(view, &key(name)?)?.cloned()));
                 let found = found.collect::<Result<Vec<_>, Stop>>()?;
                 if self.reads_strings() && found.iter().flatten().any(|entry| entry.collection().is_some()) {
                     return strings::read_texts(self.name, arguments, view);

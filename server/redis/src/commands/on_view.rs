@@ -2,6 +2,7 @@
 //! its store. So such a command needs no second implementation for scripts.
 
 use bytes::Bytes;
+use drey_core::executor::internal::TaskView;
 use drey_core::operation::Entry;
 use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_service::Overlay;
@@ -21,11 +22,12 @@ pub(super) fn run(plan: Plan, arguments: &[Bytes], view: &mut Overlay) -> Result
     }
     let mut succeeded = true;
     for (key, condition) in &direct.compare {
-        let entry = view.entry(key)?;
         succeeded &= match condition {
-            Condition::Exists(exists) => entry.is_some() == *exists,
-            Condition::VersionIs(version) => entry.map(|entry| entry.version).unwrap_or_default() == *version,
-            Condition::ValueIs(value) => entry.is_some_and(|entry| entry.value == value),
+            Condition::Exists(exists) => view.outline(key)?.is_some() == *exists,
+            Condition::VersionIs(version) => {
+                view.outline(key)?.map(|entry| entry.version).unwrap_or_default() == *version
+            }
+            Condition::ValueIs(value) => view.entry(key)?.is_some_and(|entry| entry.value == value),
         };
     }
     let operations = if succeeded { direct.success } else { direct.failure };

@@ -4,13 +4,13 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use drey_core::Error;
 use drey_core::executor::Overlay;
 use drey_core::executor::internal::TaskView;
 use drey_core::internal::access::BucketRights;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::system::Permission;
-use drey_core::{Error, Version};
 use drey_service::internal::SCRIPT_TIME_DEFAULT;
 use drey_service::internal::programs::Denial;
 
@@ -140,7 +140,7 @@ impl Context {
             && reply.is_ok()
             && let Some(Ok(key)) = command.keys(arguments).next().map(key)
         {
-            lookups::count(1, (view.current_version(&key)? != Version(0)).into());
+            lookups::count(1, view.outline(&key)?.is_some().into());
         }
         reply.map_err(|stop| if let Stop::Store(error) = stop { view.fail(error).into() } else { stop })
     }

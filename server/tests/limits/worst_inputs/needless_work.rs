@@ -49,9 +49,13 @@ fn work_on_keys_reads_no_values() {
     let mut redis = Redis(BufReader::new(TcpStream::connect(&node.address).unwrap()));
     assert_eq!(redis.request("SADD a-set member"), ":1");
     // The first writes let the store record its format, and the last ones push the others out of its write buffer.
-    for (bucket, prefix, keys) in
-        [("default", "x", 50), ("past", "k", KEYS), ("default", "k", KEYS), ("default", "x", 50)]
-    {
+    for (bucket, prefix, keys) in [
+        ("default", "x", 50),
+        ("past", "k", KEYS),
+        ("default", "s", KEYS / 2),
+        ("default", "k", KEYS),
+        ("default", "x", 50),
+    ] {
         for number in 0..keys {
             let path = format!("PUT /v1/buckets/{bucket}/keys/{prefix}{number}");
             client.request(&path, "", "v".repeat(VALUE_BYTES)).json(200);
@@ -73,6 +77,9 @@ fn work_on_keys_reads_no_values() {
     for bucket in ["past", "default"] {
         check(&format!("SELECT {bucket}"));
         reads.iter().for_each(|lines| check(lines));
+    }
+    for command in ["TYPE", "TTL", "STRLEN", "EXISTS", "DEL"] {
+        check(&format!("EVAL \"for n = 0, {} do redis.call('{command}', 's' .. n) end\" 0", KEYS / 2 - 1));
     }
     check(&format!("DEL{keys}"));
     check("FLUSHDB");
