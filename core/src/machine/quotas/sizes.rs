@@ -224,7 +224,8 @@ impl Sizes {
         let Some((&data_version, size)) = uncounted else { return Ok(()) };
         let data = generation.data(data_version);
         let (_, end) = data.range(&KeyRange::default());
-        let start = size.next.take().unwrap_or_default();
+        let start = size.next.clone().unwrap_or_default();
+        let mut counted_bytes = 0;
         let mut read_bytes = 0;
         let mut next = None;
         visit_keys(reader, (&start, &end), ASCENDING_OUTLINES, |key, outline, loaded| {
@@ -234,9 +235,10 @@ impl Sizes {
             }
             let key_bytes = (key.len() - data.len()) as u64;
             read_bytes += KEY_WORK_BYTES + key_bytes + loaded.len() as u64;
-            size.bytes += key_bytes + outline.size;
+            counted_bytes += key_bytes + outline.size;
             Ok(ControlFlow::Continue(()))
         })?;
+        size.bytes += counted_bytes;
         size.next = next;
         size.accepted_bytes = Some(size.bytes);
         Ok(())
