@@ -46,6 +46,7 @@ pub type PageWithCall<B = crate::AnyBackend> = (Page, Call<B>);
 type Fetching<B> = Pin<Box<dyn Future<Output = Result<PageWithCall<B>, Error>>>>;
 
 /// While the views of others take all room, a scan tries again to begin after pauses that grow between these times.
+/// A pause ends at a multiple of its length. So waiting scans begin together, and their views keep the same memory.
 const PAUSE_MS_MIN: u64 = 20;
 const PAUSE_MS_MAX: u64 = 320;
 /// A waiting scan gives up this long before its deadline, so that its caller learns the reason.
@@ -78,7 +79,7 @@ impl First {
             }
             // The scans that it waits for need that memory for their pages.
             call.release_reply();
-            runtime::sleep(Duration::from_millis(pause_ms)).await;
+            runtime::sleep(Duration::from_millis(pause_ms - runtime::now().mono_ms % pause_ms)).await;
             pause_ms = PAUSE_MS_MAX.min(2 * pause_ms);
         }
     }
