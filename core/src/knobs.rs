@@ -60,6 +60,7 @@ knobs! {
     IndexedPuts: "One in so many puts of a key files the value that it replaces under that key.";
     ExpensiveBytes: "The size above which a write waits for its turn at the leader.";
     WindowWork: "The work of the slow writes that a leader has in flight.";
+    BatchedKeys: "The keys that make a batch of reads worth its cost.";
     LinkWindowBytes: "The unacknowledged bytes of an idle link. The sizes for the pacing of writes follow from it.";
 }
 

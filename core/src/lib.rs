@@ -149,6 +149,7 @@ pub mod internal {
     pub use crate::storage_jobs::inspection::AtRest;
     pub use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
     pub use crate::storage_jobs::long_jobs::Pause;
+    pub use crate::storage_jobs::read_batches::{ConfirmedView, ReadBatches, ReadPoint, Verdict};
     pub use crate::storage_jobs::reader::Started;
     pub use crate::store::outline::{Detail, Outline, Pinned, StoreMemory, VisitOutline};
     pub use crate::wire::envelope::{Body, Envelope};

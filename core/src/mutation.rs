@@ -125,6 +125,7 @@ mutations! {
     HeardLeaderIsInReach = 173, "a replica that hears its leader counts as served, although it has no link to it";
     UnsteadyLeaderStays = 174, "followers wait a whole election timeout for a leader whose links keep failing";
     LinksNotRelayed = 175, "a node that cannot connect to a peer asks no other member to relay the link";
+    ReadJoinsAskedBatch = 176, "a read is served from a view that was requested before the read arrived";
 }
 
 impl ExtraMutation {

@@ -19,6 +19,7 @@ mod meter;
 mod operations;
 pub mod overlay;
 pub(crate) mod predecessor;
+pub(crate) mod query;
 pub(crate) mod round;
 mod source;
 mod turns;

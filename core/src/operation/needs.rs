@@ -311,6 +311,7 @@ impl ReadOp {
             | ReadOp::ScanEnd { .. }
             | ReadOp::ListBuckets { .. }
             | ReadOp::Members
+            | ReadOp::ReadIndex
             | ReadOp::ChangesEnd => None,
         }
     }
@@ -323,6 +324,7 @@ impl ReadOp {
             ReadOp::ScanEnd { .. }
             | ReadOp::Members
             | ReadOp::ChangesEnd
+            | ReadOp::ReadIndex
             | ReadOp::States { .. }
             | ReadOp::KeptReply { .. } => 0,
             ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => 0,

@@ -89,6 +89,9 @@ pub enum ReadOp {
     },
     /// Reads the members of the cluster from the system group. Returns [`Reply::Members`].
     Members,
+    /// Reads nothing, for a [batch](crate::internal::ReadBatches) of reads. Returns [`Reply::ReadIndex`], or
+    /// [`Reply::Done`] if the replica would leave a read to its leader.
+    ReadIndex,
     /// Reads changes, or waits for one until its deadline. Returns [`Reply::Changes`] or
     /// [`Reply::ChangesForgotten`].
     ///

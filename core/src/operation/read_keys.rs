@@ -47,6 +47,7 @@ fn of_read(read: &ReadOp) -> Vec<KeyRange> {
         | ReadOp::DescribeBucket { .. }
         | ReadOp::Members
         | ReadOp::ChangesEnd
+        | ReadOp::ReadIndex
         | ReadOp::Histories { .. }
         | ReadOp::Functions { .. }
         | ReadOp::States { .. }

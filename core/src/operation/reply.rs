@@ -169,6 +169,13 @@ pub enum Reply {
     },
     /// The changes are not in memory, so this read must go to the store. It never leaves the shard.
     ChangesOnDisk(Box<ChangesRead>),
+    /// The reply to [`ReadOp::ReadIndex`]. It never leaves its node.
+    ReadIndex {
+        /// An applied index that is at least the read index.
+        index: crate::types::LogIndex,
+        /// The time from which reads count the remaining times to live.
+        clock_ms: u64,
+    },
     /// The reply to a settlement, if the write that it settles has failed with this error.
     KeptError(Error),
     /// The reply to [`ReadOp::States`].

@@ -135,6 +135,7 @@ mirror! {
         typed::ReadOp::GetMany { bucket, keys, bytes_max: usize::MAX } => ReadOp::GetMany { bucket, keys },
         typed::ReadOp::GetMany { bucket, keys, bytes_max } => ReadOp::GetManyUpTo { bucket, keys, bytes_max },
         typed::ReadOp::Changes { read, .. } => ReadOp::Changes(read),
+        typed::ReadOp::ReadIndex => ReadOp::GetMany { bucket: BucketName::DEFAULT, keys: Vec::new() },
         read @ (typed::ReadOp::Outlines { .. } | typed::ReadOp::Count { .. }) => {
             read.substitute().expect("both have a substitute").into()
         }

@@ -121,7 +121,9 @@ impl Shard {
             let Some(pending) = self.requests.get_mut(read.id) else { continue };
             let Some(replica) = self.replicas.get_mut(&group) else { continue };
             let leader = replica.route_to_leader(&self.peers_up, &self.config.timing, pending.forwarder.is_none());
-            if pending.forwarder.is_some() || read.stays || !can_carry(&read.op) {
+            if read.op == ReadOp::ReadIndex {
+                self.answers.push((Waiter::Local(read.id), Ok(Reply::Done)));
+            } else if pending.forwarder.is_some() || read.stays || !can_carry(&read.op) {
                 let why = format!("group {group}: node {} is behind: ask another node", self.config.node);
                 self.answers.push((Waiter::Local(read.id), Err(Error::NotReady(why))));
             } else if let Some(leader) = leader {
@@ -277,6 +279,7 @@ fn format_of(read: &ReadOp) -> u16 {
         | ReadOp::DescribeBucket { .. }
         | ReadOp::Members
         | ReadOp::Changes { .. }
+        | ReadOp::ReadIndex
         | ReadOp::ChangesEnd => FORMAT_OLDEST,
     }
 }

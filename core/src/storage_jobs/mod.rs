@@ -9,6 +9,7 @@
 //! - `inline` applies entries that need no disk, for a shard that does not want to wait.
 //! - `preparation` edits the pages of an entry before it is committed.
 //! - `view` is the state that the worker publishes, and `reader` answers reads from it.
+//! - `read_batches` lets other shards read that view, as far as it is `in_memory`.
 //! - `background` has the jobs whose reads another thread can do.
 //! - `watches` answers the reads of watchers, and `waiting` has those that wait for a change.
 //! - `scans` has the views of scans that have more than one page.
@@ -20,12 +21,14 @@ mod background;
 mod changes_budget;
 mod chunk;
 mod divergent_data;
+mod in_memory;
 mod inline;
 pub(crate) mod inspection;
 pub(crate) mod job;
 pub(crate) mod long_jobs;
 mod preparation;
 mod progress;
+pub(crate) mod read_batches;
 pub(crate) mod reader;
 mod scans;
 mod snapshot_reader;

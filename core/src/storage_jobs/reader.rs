@@ -18,6 +18,7 @@ use crate::name::KeyRange;
 use crate::operation::Moment;
 use crate::operation::typed::{ReadOp, Reply};
 use crate::storage_jobs::StateView;
+use crate::storage_jobs::in_memory::{InMemory, NOT_IN_MEMORY};
 use crate::storage_jobs::job::{StorageDone, TicketedRead};
 use crate::storage_jobs::scans::{Cursor, Position, ReadPage, Scans};
 use crate::store::{Outline, Read, StoreError, Visit, VisitOutline};
@@ -103,7 +104,7 @@ impl Reader {
         reads: Vec<TicketedRead>,
         (now_ms, clock_ms): (u64, u64),
     ) -> Result<Started, StoreError> {
-        let catalog = view.catalog(group)?;
+        view.catalog(group)?;
         let mut started = Started { results: Vec::with_capacity(reads.len()), slow: Vec::new() };
         for (ticket, read) in reads {
             let answer = match &read {
@@ -118,8 +119,7 @@ impl Reader {
                     self.scans.end(*view);
                     Some(Ok(Reply::Done))
                 }
-                // The slow read finds a damaged record again, and reports it.
-                read if is_small(read) => answer(catalog, &InMemory(&*view.store), read, clock_ms).ok(),
+                read if read.is_small() => answer_from_memory(view, group, read, clock_ms),
                 _ => None,
             };
             match answer {
@@ -184,7 +184,7 @@ impl SlowRead {
 
     /// Returns whether it reads few single keys, so that it mostly waits for the disk.
     pub fn is_small(&self) -> bool {
-        matches!(&self.work, Work::Read(read) if is_small(read))
+        matches!(&self.work, Work::Read(read) if read.is_small())
     }
 
     /// Reads from the view that the read was started with, or from a later one. A scan continues on
@@ -244,14 +244,30 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
     Ok(Outcome::FirstPage(Cursor { group, position }.page(view, clock_ms)?.with_narrow_view()))
 }
 
-fn is_small(read: &ReadOp) -> bool {
-    match read {
-        ReadOp::Keyspace { read, .. } => read.is_small(),
-        ReadOp::Get { .. } | ReadOp::Members | ReadOp::States { .. } | ReadOp::KeptReply { .. } => true,
-        ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => true,
-        ReadOp::GetMany { keys, .. } | ReadOp::Outlines { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
-        _ => false,
+impl ReadOp {
+    /// Returns whether it reads few single keys, so that a shard may answer it from memory.
+    pub(super) fn is_small(&self) -> bool {
+        match self {
+            ReadOp::Keyspace { read, .. } => read.is_small(),
+            ReadOp::Get { .. } | ReadOp::Members | ReadOp::States { .. } | ReadOp::KeptReply { .. } => true,
+            ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => {
+                true
+            }
+            ReadOp::ReadIndex => true,
+            ReadOp::GetMany { keys, .. } | ReadOp::Outlines { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
+            _ => false,
+        }
     }
+}
+
+/// Answers a small read if all its keys are in memory. The slow read finds a damaged record again, and reports it.
+pub(super) fn answer_from_memory(
+    view: &StateView,
+    group: GroupId,
+    read: &ReadOp,
+    clock_ms: u64,
+) -> Option<Result<Reply, Error>> {
+    answer(view.catalog(group).ok()?, &InMemory(&*view.store), read, clock_ms).ok()
 }
 
 /// Like [`answer`]. A large value is loaded only for a caller that has reserved its memory.
@@ -284,6 +300,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         }
         ReadOp::KeptReply { id, .. } => Ok(catalog.kept_reply(store, *id, clock_ms)?.unwrap_or(Reply::Done)),
         ReadOp::Members => catalog.read_members(),
+        ReadOp::ReadIndex => Ok(Reply::ReadIndex { index: catalog.applied, clock_ms }),
         ReadOp::GetAt { bucket, keys, at, .. } => {
             Failure::split(catalog.get_at(store, bucket, (keys, read.bytes_max()), *at, clock_ms))?
         }
@@ -347,26 +364,5 @@ impl Read for WithinLimit<'_> {
         visit: VisitOutline<'_>,
     ) -> Result<(), StoreError> {
         self.store.scan_outlines(start, end, reverse, visit)
-    }
-}
-
-/// Reads what a store has in memory. Everything else is an error, which nobody sees.
-struct InMemory<'a>(&'a dyn Read);
-
-const NOT_IN_MEMORY: StoreError = StoreError::Failed(String::new());
-
-impl Read for InMemory<'_> {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.0.get_from_memory(key).ok_or(NOT_IN_MEMORY)
-    }
-
-    fn scan(
-        &self,
-        _: &[u8],
-        _: &[u8],
-        _: bool,
-        _: &mut dyn FnMut(Bytes, Bytes) -> ControlFlow<()>,
-    ) -> Result<(), StoreError> {
-        Err(NOT_IN_MEMORY)
     }
 }

@@ -2,7 +2,7 @@
 //! each other.
 
 use std::ops::ControlFlow;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
@@ -10,6 +10,7 @@ use crate::machine::keys::StoreRange;
 use crate::machine::{Catalog, Machine};
 use crate::mutation::{Mutation, is_on};
 use crate::storage_jobs::StorageWorker;
+use crate::storage_jobs::in_memory::{Allowance, Rationed};
 use crate::storage_jobs::job::StorageDone;
 use crate::store::{Detail, Outline, Read, Store, StoreError, VisitOutline};
 use crate::types::{GroupId, LogIndex};
@@ -41,6 +42,13 @@ impl StateView {
             groups: vec![self.catalog(group).ok()?.clone()],
             store: self.store.narrowed_and_boxed(range)?,
         })
+    }
+
+    /// Returns a view of a group that reads only from memory, and only as much as it is allowed.
+    pub(super) fn in_memory(self: &Arc<Self>, group: GroupId) -> Option<(Arc<StateView>, Allowance)> {
+        let allowance = Allowance::default();
+        let store = Box::new(Rationed(Arc::clone(self), allowance.clone()));
+        Some((Arc::new(StateView { groups: vec![self.catalog(group).ok()?.clone()], store }), allowance))
     }
 
     /// Returns the index of the last entry of a group that the view has.

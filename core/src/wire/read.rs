@@ -61,6 +61,8 @@ pub(crate) fn can_carry(op: &ReadOp) -> bool {
         ReadOp::ListBuckets { prefix } => prefix.len() < READ_BYTES_MAX,
         // Every node has the changes itself.
         ReadOp::Changes { .. } | ReadOp::ChangesEnd | ReadOp::StoredChanges(_) => false,
+        // The reads of its batch travel in its place.
+        ReadOp::ReadIndex => false,
         // Their substitutes travel in their place.
         ReadOp::Outlines { .. } | ReadOp::Count { .. } => false,
         // Only a decoder knows all its limits, such as the depth of a transaction.
@@ -147,6 +149,7 @@ pub(super) fn encode(op: &ReadOp, out: &mut Vec<u8>) {
         }
         ReadOp::Changes { .. }
         | ReadOp::ChangesEnd
+        | ReadOp::ReadIndex
         | ReadOp::StoredChanges(_)
         | ReadOp::Outlines { .. }
         | ReadOp::Count { .. } => {

@@ -4,6 +4,7 @@
 //! [`pool`] has the threads that run tasks, and [`questions`] asks the other members.
 
 pub(crate) mod pool;
+mod queries;
 pub(crate) mod questions;
 
 use std::ops::Deref;

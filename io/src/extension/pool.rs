@@ -23,6 +23,8 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const START_RETRY: Duration = Duration::from_millis(100);
 
 thread_local! {
+    /// A task can also run on an executor, which must keep its priority.
+    static IS_OF_POOL: Cell<bool> = const { Cell::new(false) };
     static HAS_LOW_PRIORITY: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -31,6 +33,7 @@ thread_local! {
 pub fn lower_task_priority() {
     // Elsewhere, a priority belongs to the whole process.
     if cfg!(target_os = "linux")
+        && IS_OF_POOL.get()
         && !HAS_LOW_PRIORITY.replace(true)
         && let Err(error) = rustix::process::nice(10)
     {
@@ -229,6 +232,7 @@ impl TaskPool {
     }
 
     fn work(&self) {
+        IS_OF_POOL.set(true);
         let mut state = self.state();
         while !HAS_LOW_PRIORITY.get() {
             let woken =

@@ -34,6 +34,8 @@ use crate::runtime::{self, ExecutorContext};
 use crate::shard::effects::ShardEffects;
 use crate::shard::handle::ShardHandle;
 use crate::shard::mail::Mail;
+use crate::shard::published::Published;
+use crate::shard::read_batches::LocalReads;
 use crate::shard::storage_jobs::StorageJobs;
 use crate::shard::storage_thread::Surroundings;
 use crate::shard::{main_loop, storage_thread};
@@ -42,6 +44,8 @@ use crate::threads::mailbox::Mailbox;
 
 /// A shard whose storage thread runs, and whose main loop is not started yet.
 pub(super) struct ReadyShard {
+    views: Arc<[Arc<Published>]>,
+    read_pool: std::sync::Weak<ReadPool>,
     task_pool: Arc<crate::extension::pool::Started>,
     shard: Shard,
     storage: StorageJobs,
@@ -87,6 +91,7 @@ pub(super) fn prepare(
             Some(Arc::new(PositionsFile::open(&directories.data, log.next_epoch, shared.identity.groups)))
         }
     };
+    let views: Arc<[Arc<Published>]> = (0..shared.shards).map(|_| Arc::default()).collect();
     for (shard, mailbox) in (0..shared.shards).map(ShardId).zip(mailboxes) {
         let core_config = core_config(config, shared, shard);
         let log_config = core_config.log_config();
@@ -94,6 +99,7 @@ pub(super) fn prepare(
         let around = Surroundings {
             mailbox: node.mailboxes[shard.0 as usize].clone(),
             pool: Arc::clone(&pool),
+            published: Arc::clone(&views[shard.0 as usize]),
             metrics: Arc::clone(&shared.metrics[shard.0 as usize]),
             positions: positions.clone(),
             scan_view_bytes: MemoryPlan::current().scan_view_bytes(shared.shards),
@@ -112,6 +118,8 @@ pub(super) fn prepare(
         storage_threads.push(thread);
         shards.push(ReadyShard {
             task_pool: Arc::clone(&task_pool),
+            views: Arc::clone(&views),
+            read_pool: Arc::downgrade(&pool),
             shard,
             storage,
             mailbox,
@@ -183,7 +191,7 @@ fn start_storage<S: Store<View: Sync>>(
     let name = format!("drey-store-{}", config.shard);
     let seed = random_u64()?;
     let now = main_loop::now();
-    let store = Counted::new(store, config.shard);
+    let store = Counted::new(store);
     let started = without_panic(|| start_shard(config, seed, now, log, store));
     let (shard, worker): (Shard, StorageWorker<Counted<S>>) =
         started.map_err(|error| RecoverError::Damaged(error.to_string()))??;
@@ -202,7 +210,7 @@ pub(super) fn run(
     move |context| {
         Box::pin(async move {
             let shard = ShardId(context.index as u32);
-            let handle = Rc::new(ShardHandle::new(ready.node, shard));
+            let handle = ShardHandle::new(ready.node, shard, LocalReads::new(ready.views, ready.read_pool));
             // The pool ends with the last shard.
             let _task_pool = ready.task_pool;
             let mut effects = ShardEffects {

@@ -44,6 +44,9 @@ pub fn client_of(owner: Owner, number: u64) -> ClientId {
 }
 
 impl ClientId {
+    /// The client of a request that stands for the reads of a batch.
+    pub(crate) const BATCH: ClientId = ClientId { number: u64::MAX, owner: Owner::ANONYMOUS };
+
     /// Returns the id with this number. 0 is the node itself, with the program around it.
     pub fn new(number: u64) -> ClientId {
         client_of(Owner::ANONYMOUS, number)

@@ -3,7 +3,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::pin::Pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
@@ -16,6 +16,7 @@ use drey_core::system::Members;
 use drey_core::wire::Notice;
 use drey_core::{Error, GroupId, Inbox, NodeId, RequestId, ShardId};
 
+use super::read_batches::LocalReads;
 use super::storage_jobs::Stored;
 use super::waiting::Waiting;
 use crate::auth::access::AccessRules;
@@ -45,14 +46,18 @@ pub struct ShardHandle {
     pub(crate) incoming_links: RefCell<Vec<(NodeId, Notify)>>,
     pub(crate) metrics: Arc<ExecutorMetrics>,
     pub(crate) round_trips: RoundTrips,
+    pub(super) local_reads: LocalReads,
+    own: Weak<ShardHandle>,
     waiting: RefCell<Waiting>,
     next_request: Cell<u64>,
     access: RefCell<Option<Rc<AccessRules>>>,
 }
 
 impl ShardHandle {
-    pub(crate) fn new(node: NodeHandle, shard: ShardId) -> ShardHandle {
-        ShardHandle {
+    pub(crate) fn new(node: NodeHandle, shard: ShardId, local_reads: LocalReads) -> Rc<ShardHandle> {
+        Rc::new_cyclic(|own| ShardHandle {
+            local_reads,
+            own: Weak::clone(own),
             metrics: Arc::clone(&node.shared.metrics[shard.0 as usize]),
             round_trips: RoundTrips::default(),
             node,
@@ -67,7 +72,12 @@ impl ShardHandle {
             waiting: RefCell::default(),
             next_request: Cell::new(0),
             access: RefCell::default(),
-        }
+        })
+    }
+
+    /// Returns this handle for a new task.
+    pub(super) fn owned(&self) -> Rc<ShardHandle> {
+        self.own.upgrade().expect("a handle only exists in an `Rc`")
     }
 
     /// Returns the handle for other threads.
@@ -84,8 +94,7 @@ impl ShardHandle {
     /// goes to this shard. If the group has no quorum, the error names the missing members
     /// ([`Error::Explained`]).
     ///
-    /// The operation is sent at once, so that the future does not have to hold it.
-    /// The client's reads of the disk take turns with those of others.
+    /// The operation is sent at once, unless it is a read that joins a batch. The client's reads of the disk take turns with those of others.
     #[doc(hidden)]
     pub fn request(
         &self,
@@ -95,16 +104,27 @@ impl ShardHandle {
     ) -> impl Future<Output = Result<Reply, Error>> + use<'_> {
         let group = operation.group(self.groups());
         let shard = group.map_or(self.shard, |group| shard_of(group, self.node.shared.shards));
-        let mut asked = self.send(client, shard, operation, timeout_ms);
+        let joined = self.join_batch(client, operation, timeout_ms);
+        let sent = joined.map_err(|operation| self.send(client, shard, operation, timeout_ms));
         async move {
-            let (error, group) = match ((&mut asked).await, group) {
+            let answer = match sent {
+                Ok(read) => self.read_in_batch(read).await,
+                Err(asked) => asked.await,
+            };
+            let (error, group) = match (answer, group) {
                 (Err(error), Some(group)) => (error, group),
                 (answer, _) => return answer,
             };
-            let ask = |operation, timeout_ms| self.request_of_shard(shard, operation, timeout_ms);
             // Boxed, because it is rare, and would otherwise make the future of every call larger.
-            Err(Box::pin(quorum_error::explain(&self.node.shared, group, error, ask)).await)
+            Err(Box::pin(self.explain(group, error)).await)
         }
+    }
+
+    /// See [`quorum_error::explain`].
+    pub(crate) async fn explain(&self, group: GroupId, error: Error) -> Error {
+        let shard = shard_of(group, self.node.shared.shards);
+        let ask = |operation, timeout_ms| self.request_of_shard(shard, operation, timeout_ms);
+        quorum_error::explain(&self.node.shared, group, error, ask).await
     }
 
     /// Returns the access rules for clients. This is cheap, because they are cached until they
@@ -176,7 +196,7 @@ impl ShardHandle {
         self.send(ClientId::default(), shard, operation, timeout_ms)
     }
 
-    fn send(&self, client: ClientId, shard: ShardId, operation: Operation, timeout_ms: u64) -> Asked {
+    pub(super) fn send(&self, client: ClientId, shard: ShardId, operation: Operation, timeout_ms: u64) -> Asked {
         let (sender, answer) = reply();
         let is_write = matches!(operation, Operation::Write(_));
         if shard == self.shard {
@@ -271,6 +291,16 @@ impl ShardHandle {
         self.waiting.borrow_mut().note_slow_read(id)
     }
 
+    /// See [`Waiting::note_read_in_batch`].
+    pub(super) fn note_read_in_batch(&self, client: ClientId, is_answered: bool) {
+        self.waiting.borrow_mut().note_read_in_batch(client, is_answered);
+    }
+
+    /// See [`Waiting::is_awaited`].
+    pub(crate) fn is_awaited(&self, id: RequestId) -> bool {
+        self.waiting.borrow().is_awaited(id)
+    }
+
     /// See [`Waiting::take_has_bystander`].
     pub(crate) fn take_has_bystander(&self) -> bool {
         self.waiting.borrow_mut().take_has_bystander()
@@ -296,7 +326,7 @@ impl ShardHandle {
 }
 
 /// The reply to an operation that was sent. Each call holds one, so it is small.
-struct Asked {
+pub(super) struct Asked {
     answer: mailbox::Reply<Result<Reply, Error>>,
     is_write: bool,
 }

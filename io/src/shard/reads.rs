@@ -2,7 +2,7 @@
 //! [`ReadPool`].
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drey_core::internal::{Detail, Input, ReadOp, StorageDone, TicketedRead};
@@ -28,7 +28,7 @@ const PREFETCHED_BYTES_MAX: usize = 8 << 20;
 const PREFETCHED_ENTRY_BYTES_MAX: usize = 256 << 10;
 /// The least size of keys for which a read takes a further place in a queue.
 const PLACE_BYTES_MIN: usize = 4 << 10;
-/// How often the views of scans that have ended are dropped.
+/// How often the views of scans that have ended are dropped, and abandoned reads are cancelled.
 const CLOSE_EVERY_MS: u64 = 50;
 
 /// The reads of a group that one turn has admitted.
@@ -71,12 +71,14 @@ pub(crate) struct Reads {
     /// The places of the reads in the pool. Their requests may have timed out.
     in_pool: usize,
     prefetches: Arc<AtomicUsize>,
+    /// The long reads in the pool that this node's clients wait for, each with the flag that cancels it.
+    cancellable: Vec<(RequestId, Arc<AtomicBool>)>,
     close_at_ms: u64,
 }
 
 impl Reads {
     pub(crate) fn new(reader: Reader, pool: Arc<ReadPool>, mailbox: Sender<Mail>) -> Reads {
-        Reads { reader, pool, mailbox, in_pool: 0, prefetches: Arc::default(), close_at_ms: 0 }
+        Reads { reader, pool, mailbox, in_pool: 0, prefetches: Arc::default(), cancellable: Vec::new(), close_at_ms: 0 }
     }
 
     /// Starts reads on a view that was published after their admission, or was current at it.
@@ -97,9 +99,12 @@ impl Reads {
                 self.finish(Ok(read.refuse(too_many())), 0, now_ms, handle);
                 continue;
             }
-            let client = handle.note_slow_read(RequestId(read.ticket().0));
+            let id = RequestId(read.ticket().0);
+            let client = handle.note_slow_read(id);
             let lane = if read.is_small() { Lane::Keys } else { Lane::Ranges };
-            jobs.push((lane, client, self.job_of(read, Arc::clone(latest))));
+            let is_cancelled = (!read.is_small() && handle.is_awaited(id)).then(Arc::<AtomicBool>::default);
+            self.cancellable.extend(is_cancelled.clone().map(|flag| (id, flag)));
+            jobs.push((lane, client, self.job_of(read, Arc::clone(latest), is_cancelled)));
         }
         if !jobs.is_empty() {
             self.pool.submit(jobs);
@@ -112,12 +117,15 @@ impl Reads {
         handle.push(Input::Storage(self.reader.report(results)));
     }
 
-    fn job_of(&mut self, read: SlowRead, latest: Arc<Latest>) -> Job {
+    fn job_of(&mut self, read: SlowRead, latest: Arc<Latest>, is_cancelled: Option<Arc<AtomicBool>>) -> Job {
         let places = places(read.list_bytes());
         self.in_pool += places;
         let mailbox = self.mailbox.clone();
         Box::new(move || {
-            let read = without_panic(|| read.run(&latest.view()));
+            let read = match is_cancelled.is_some_and(|flag| flag.load(Ordering::Relaxed)) {
+                true => Ok(read.refuse(Error::DeadlineExceeded)),
+                false => without_panic(|| read.run(&latest.view())),
+            };
             // A closed mailbox means that the node is stopping.
             let _ = mailbox.send_blocking(Mail::Stored(Stored::Read(read, places)));
         })
@@ -178,6 +186,9 @@ impl Reads {
             return;
         }
         self.close_at_ms = now_ms + CLOSE_EVERY_MS;
+        for (_, is_cancelled) in self.cancellable.extract_if(.., |(id, _)| !handle.is_awaited(*id)) {
+            is_cancelled.store(true, Ordering::Relaxed);
+        }
         let views = self.reader.close_idle_views(now_ms);
         handle.metrics().memory.report_scans(self.reader.pinned_bytes());
         if !views.is_empty() {

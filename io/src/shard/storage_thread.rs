@@ -52,6 +52,8 @@ pub(crate) struct Surroundings {
     /// The mailbox of its shard.
     pub mailbox: Sender<Mail>,
     pub pool: Arc<ReadPool>,
+    /// The place of its view.
+    pub published: Arc<Published>,
     pub metrics: Arc<ExecutorMetrics>,
     pub positions: Option<Arc<PositionsFile>>,
     /// The memory that the views of its scans may keep.
@@ -68,8 +70,7 @@ pub(crate) fn start<S: Store<View: Sync>>(
     let reader = worker.new_reader().with_pinned_bytes_max(node.scan_view_bytes);
     let reads = Reads::new(reader, Arc::clone(&node.pool), node.mailbox.clone());
     let copies = Copies::new(Arc::clone(&node.pool));
-    let (published, prefetch_until_ms) = Default::default();
-    let storage = Arc::new(Storage { published, worker: Mutex::new(worker), prefetch_until_ms, node });
+    let storage = Arc::new(Storage { worker: Mutex::new(worker), prefetch_until_ms: AtomicU64::default(), node });
     let (sender, channel) = mpsc::channel();
     let of_shard = StorageJobs::new(Arc::clone(&storage) as _, sender, reads, copies);
     let thread =
@@ -101,7 +102,6 @@ impl Requests {
 
 /// The state that the thread shares with its shard.
 struct Storage<S: Store> {
-    published: Published,
     /// The shard never waits for this lock.
     worker: Mutex<StorageWorker<S>>,
     prefetch_until_ms: AtomicU64,
@@ -123,18 +123,18 @@ impl<S: Store<View: Sync>> Storage<S> {
         loop {
             let left_ms = maintain_at_ms.checked_sub(runtime::now().mono_ms).filter(|left_ms| *left_ms > 0);
             let left_ms =
-                left_ms.map(|left_ms| if self.published.exists() { left_ms.min(RENEW_EVERY_MS) } else { left_ms });
+                left_ms.map(|left_ms| if self.node.published.exists() { left_ms.min(RENEW_EVERY_MS) } else { left_ms });
             let is_heard = match left_ms.map(|left_ms| requests.wait(Duration::from_millis(left_ms))) {
                 Some(Ok(first)) => self.answer(first, &mut requests, DONE_PER_MESSAGE_MAX),
                 Some(Err(RecvTimeoutError::Disconnected)) => break,
                 Some(Err(RecvTimeoutError::Timeout)) => {
                     // With the lock, the shard cannot publish a newer view meanwhile.
                     let worker = self.worker();
-                    self.published.renew(|| without_panic(|| worker.view()).ok()?);
+                    self.node.published.renew(|| without_panic(|| worker.view()).ok()?);
                     continue;
                 }
                 None => {
-                    self.published.withdraw();
+                    self.node.published.withdraw();
                     let failure = without_panic(|| self.maintain()).flatten().err();
                     maintain_at_ms = next_maintenance_ms();
                     failure.is_none_or(|error| self.report(Stored::Jobs(vec![StorageDone::Failed(error)], 0)))
@@ -144,7 +144,7 @@ impl<S: Store<View: Sync>> Storage<S> {
                 break;
             }
         }
-        self.published.withdraw();
+        self.node.published.withdraw();
         // The next start is faster with a synced store, because it applies fewer entries of the
         // log.
         let persisted = without_panic(|| self.worker().persist_all()).unwrap_or_else(StorageDone::Failed);
@@ -229,7 +229,7 @@ impl<S: Store<View: Sync>> Storage<S> {
 
     fn publish(&self, worker: &StorageWorker<S>) -> Stored {
         let failed = || StoreError::Failed("an earlier job has failed".to_owned());
-        let published = without_panic(|| worker.view().map(|view| self.published.publish(view)));
+        let published = without_panic(|| worker.view().map(|view| self.node.published.publish(view)));
         match published.and_then(|published| published.ok_or_else(failed)) {
             Ok(latest) => Stored::View(latest),
             Err(error) => Stored::Jobs(vec![StorageDone::Failed(error)], 1),
@@ -257,14 +257,14 @@ impl<S: Store<View: Sync>> Storage<S> {
             }
             let waits = worker.store().waits_for_disk();
             let is_short = worker.store().writes_at_once() && job.cost_us().is_some_and(|us| us <= PAUSE_US_MAX);
-            let paused = is_short.then(|| self.published.pause()).flatten();
+            let paused = is_short.then(|| self.node.published.pause()).flatten();
             let done = worker.perform(job);
             if worker.store().waits_for_disk() > waits {
                 self.prefetch_until_ms.store(runtime::now().mono_ms + PREFETCH_FOR_MS, Ordering::Relaxed);
             }
             let Some(paused) = paused else { return Some(self.renew_view(&worker, done)) };
             if let Some(view) = worker.view() {
-                self.published.resume(paused, view);
+                self.node.published.resume(paused, view);
             }
             Some(done)
         });
@@ -274,7 +274,7 @@ impl<S: Store<View: Sync>> Storage<S> {
     /// Publishes the effects of a job, before the shard learns of them.
     fn renew_view(&self, worker: &StorageWorker<S>, done: StorageDone) -> StorageDone {
         if done.outdates_views() {
-            self.published.renew(|| worker.view());
+            self.node.published.renew(|| worker.view());
         }
         done
     }
@@ -321,7 +321,7 @@ impl<S: Store<View: Sync>> InlineWorker for Storage<S> {
     }
 
     fn published(&self) -> &Published {
-        &self.published
+        &self.node.published
     }
 
     fn wants_prefetch(&self, now_ms: u64) -> bool {

@@ -39,19 +39,39 @@ impl Waiting {
     /// Takes the caller of a request that is answered.
     pub(super) fn remove(&mut self, id: RequestId) -> Option<Sender> {
         let (client, sender) = self.callers.remove(&id)?;
-        let left = self.replies_left(client);
-        let is_bystander = *left == 0;
-        *left = left.saturating_sub(1);
-        self.has_bystander |= is_bystander;
+        if client != ClientId::BATCH {
+            self.note_reply(client);
+        }
         Some(sender)
     }
 
     /// Notes that a request needs the pool, and returns its client.
     pub(super) fn note_slow_read(&mut self, id: RequestId) -> ClientId {
         let client = self.callers.get(&id).map(|(client, _)| *client).unwrap_or_default();
+        self.note_use_of_pool(client);
+        client
+    }
+
+    /// Notes a read that this executor has answered itself, or must pass on.
+    pub(super) fn note_read_in_batch(&mut self, client: ClientId, is_answered: bool) {
+        if is_answered { self.note_reply(client) } else { self.note_use_of_pool(client) }
+    }
+
+    fn note_reply(&mut self, client: ClientId) {
+        let left = self.replies_left(client);
+        let is_bystander = *left == 0;
+        *left = left.saturating_sub(1);
+        self.has_bystander |= is_bystander;
+    }
+
+    fn note_use_of_pool(&mut self, client: ClientId) {
         let left = self.replies_left(client);
         *left = left.saturating_add(SLOW_ONE_IN);
-        client
+    }
+
+    /// Returns whether a request is of this node, and its caller still waits.
+    pub(super) fn is_awaited(&self, id: RequestId) -> bool {
+        self.callers.get(&id).is_some_and(|(_, sender)| !sender.is_abandoned())
     }
 
     /// Returns whether a bystander has got a reply since the last call.

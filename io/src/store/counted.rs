@@ -2,15 +2,21 @@
 //! unit that does not depend on the machine.
 
 use std::ops::ControlFlow;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
-use drey_core::ShardId;
 use drey_core::internal::{Outline, Pinned, StoreMemory, VisitOutline};
 use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
 
-/// The counters of this process. Shards rarely share one, so that they do not wait for each other.
+/// The counters of this process. Threads rarely share one, so that they do not wait for each other.
 static COUNTERS: [Counters; 64] = [const { Counters { records: AtomicU64::new(0), bytes: AtomicU64::new(0) } }; _];
+
+thread_local! {
+    static OF_THREAD: &'static Counters = {
+        static THREADS: AtomicUsize = AtomicUsize::new(0);
+        &COUNTERS[THREADS.fetch_add(1, Relaxed) % COUNTERS.len()]
+    };
+}
 
 /// What this process has read from its stores and their caches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,37 +49,36 @@ struct Counters {
     bytes: AtomicU64,
 }
 
-impl Counters {
-    fn add(&self, found: StoreReads) {
-        self.records.fetch_add(found.records + 1, Relaxed);
-        self.bytes.fetch_add(found.bytes, Relaxed);
-    }
+fn add(found: StoreReads) {
+    OF_THREAD.with(|counters| {
+        counters.records.fetch_add(found.records + 1, Relaxed);
+        counters.bytes.fetch_add(found.bytes, Relaxed);
+    });
+}
 
-    fn add_get(&self, value: &Option<Bytes>) {
-        self.add(StoreReads { records: 0, bytes: value.as_ref().map_or(0, Bytes::len) as u64 });
-    }
+fn add_get(value: &Option<Bytes>) {
+    add(StoreReads { records: 0, bytes: value.as_ref().map_or(0, Bytes::len) as u64 });
 }
 
 /// A store or a view whose reads are counted.
 pub(crate) struct Counted<S> {
     inner: S,
-    counters: &'static Counters,
 }
 
 impl<S> Counted<S> {
-    pub(crate) fn new(inner: S, shard: ShardId) -> Counted<S> {
-        Counted { inner, counters: &COUNTERS[shard.0 as usize % COUNTERS.len()] }
+    pub(crate) fn new(inner: S) -> Counted<S> {
+        Counted { inner }
     }
 }
 
 #[deny(clippy::missing_trait_methods, reason = "a default would hide the method of the engine")]
 impl<S: Read> Read for Counted<S> {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.inner.get(key).inspect(|value| self.counters.add_get(value))
+        self.inner.get(key).inspect(add_get)
     }
 
     fn get_up_to(&self, key: &[u8], bytes_max: usize) -> Result<Result<Option<Bytes>, usize>, StoreError> {
-        self.inner.get_up_to(key, bytes_max).inspect(|found| self.counters.add_get(found.as_ref().unwrap_or(&None)))
+        self.inner.get_up_to(key, bytes_max).inspect(|found| add_get(found.as_ref().unwrap_or(&None)))
     }
 
     fn scan(
@@ -88,7 +93,7 @@ impl<S: Read> Read for Counted<S> {
             found.count(&key, &value);
             visit(key, value)
         });
-        self.counters.add(found);
+        add(found);
         scanned
     }
 
@@ -98,13 +103,13 @@ impl<S: Read> Read for Counted<S> {
             found.count(key, value);
             visit(key, value)
         });
-        self.counters.add(found);
+        add(found);
         scanned
     }
 
     fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
         let outline = self.inner.get_outline(key)?;
-        self.counters.add(StoreReads { records: 0, bytes: outline.as_ref().map_or(0, |it| it.start.len()) as u64 });
+        add(StoreReads { records: 0, bytes: outline.as_ref().map_or(0, |it| it.start.len()) as u64 });
         Ok(outline)
     }
 
@@ -120,7 +125,7 @@ impl<S: Read> Read for Counted<S> {
             found.count(key, outline.start);
             visit(key, outline)
         });
-        self.counters.add(found);
+        add(found);
         scanned
     }
 
@@ -129,16 +134,16 @@ impl<S: Read> Read for Counted<S> {
     }
 
     fn narrowed(&self, start: &[u8], end: &[u8]) -> Option<Counted<S>> {
-        Some(Counted { inner: self.inner.narrowed(start, end)?, counters: self.counters })
+        Some(Counted { inner: self.inner.narrowed(start, end)? })
     }
 
     fn is_in_memory(&self, key: &[u8]) -> bool {
-        self.counters.add(StoreReads::default());
+        add(StoreReads::default());
         self.inner.is_in_memory(key)
     }
 
     fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
-        self.inner.get_from_memory(key).inspect(|value| self.counters.add_get(value))
+        self.inner.get_from_memory(key).inspect(add_get)
     }
 }
 
@@ -147,7 +152,7 @@ impl<S: Store> Store for Counted<S> {
     type View = Counted<S::View>;
 
     fn view(&self) -> Self::View {
-        Counted { inner: self.inner.view(), counters: self.counters }
+        Counted { inner: self.inner.view() }
     }
 
     fn write(&mut self, batch: WriteSet) -> Result<(), StoreError> {

@@ -154,6 +154,12 @@ impl<T> ReplySender<T> {
     pub fn is_abandoned(&self) -> bool {
         self.sender.is_canceled()
     }
+
+    /// Completes when the receiver is dropped.
+    #[doc(hidden)]
+    pub async fn abandoned(&mut self) {
+        self.sender.cancellation().await;
+    }
 }
 
 /// There will be no reply, because the sender was dropped.

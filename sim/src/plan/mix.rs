@@ -128,6 +128,7 @@ fn small_values(knob: Knob) -> &'static [usize] {
         Knob::WindowWork => &[256, 4_000],
         Knob::FragmentBytes => &[300, 3_000],
         Knob::LinkWindowBytes => &[1_000, 4_000],
+        Knob::BatchedKeys => &[1],
     }
 }
 

@@ -112,6 +112,7 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::HeardLeaderIsInReach, "a ready node serves every group that has a quorum", 155),
     (ExtraMutation::UnsteadyLeaderStays, "a leader whose links keep failing is replaced", 37),
     (ExtraMutation::LinksNotRelayed, "a node that reaches a quorum and has caught up is ready", 27),
+    (ExtraMutation::ReadJoinsAskedBatch, "a read uses no view that was requested before it arrived", 0),
 ];
 
 /// A planted bug with a mutation of either type.

@@ -56,6 +56,7 @@ tagged! {
         6: States(states),
         128: HistoryAwaited { next },
         129: ChangesOnDisk(read),
+        130: ReadIndex { index, clock_ms },
     }
 }
 
@@ -144,7 +145,7 @@ pub(crate) fn decode(bytes: Bytes) -> Result<Result<Reply, Error>, DecodeError> 
         ENTRY => {
             let entry = take_entry(&mut input)?;
             match entry.as_ref().and_then(|entry| Reply::in_entry(&entry.key, &entry.value, entry.version)) {
-                Some(Ok(Reply::HistoryAwaited { .. } | Reply::ChangesOnDisk(_))) => {
+                Some(Ok(Reply::HistoryAwaited { .. } | Reply::ChangesOnDisk(_) | Reply::ReadIndex { .. })) => {
                     return Err(DecodeError("the reply stays on its node"));
                 }
                 // Its lists can be longer than a reader takes. That must end neither a link nor a node.

@@ -483,6 +483,7 @@ pub(super) fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         | Reply::ChangesForgotten { .. }
         | Reply::ChangesAwaited { .. }
         | Reply::HistoryAwaited { .. }
+        | Reply::ReadIndex { .. }
         | Reply::ChangesOnDisk(_) => panic!("the reply stays on its node"),
     }
 }

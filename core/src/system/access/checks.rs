@@ -47,6 +47,7 @@ impl BucketRights {
             | ReadOp::ScanEnd { .. }
             | ReadOp::ListBuckets { .. }
             | ReadOp::Members
+            | ReadOp::ReadIndex
             | ReadOp::ChangesEnd => self.read.is_everything(),
         }
     }

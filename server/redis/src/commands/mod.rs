@@ -296,6 +296,17 @@ impl Command {
             || matches!(self.name, "ZPOPMIN" | "ZPOPMAX" | "BZPOPMIN" | "BZPOPMAX" | "ZMPOP" | "BZMPOP")
     }
 
+    /// Returns whether the command only reads, and does no more work than it takes to find and copy its reply. The
+    /// commands that combine, sort, match or draw elements can do much more.
+    pub(crate) fn is_lookup(&self) -> bool {
+        matches!(self.action, Action::Read(_))
+            || matches!(self.name, "HGET" | "HMGET" | "HEXISTS" | "HLEN" | "HSTRLEN" | "HGETALL" | "HKEYS" | "HVALS")
+            || matches!(self.name, "SISMEMBER" | "SMISMEMBER" | "SCARD" | "SMEMBERS" | "LLEN" | "LINDEX" | "LRANGE")
+            || matches!(self.name, "ZSCORE" | "ZMSCORE" | "ZCARD" | "ZRANK" | "ZREVRANK" | "ZCOUNT" | "ZLEXCOUNT")
+            || matches!(self.name, "ZRANGE" | "ZREVRANGE" | "ZRANGEBYSCORE" | "ZREVRANGEBYSCORE")
+            || matches!(self.name, "XLEN" | "XRANGE" | "XREVRANGE" | "GETBIT")
+    }
+
     /// Returns whether the command needs the values of its keys, and not only their existence.
     pub(crate) fn needs_values(&self) -> bool {
         !matches!(self.name, "EXISTS" | "TOUCH")

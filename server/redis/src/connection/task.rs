@@ -28,6 +28,10 @@ use crate::refusal::Refusal;
 use crate::value::{Protocol, Published, Value};
 use drey_service::internal::programs::{Line, Program, Reply, Report, Watch};
 
+/// A query runs on the thread of its connection, so its arguments and its reply are limited.
+const QUERY_ARGUMENTS_MAX: usize = 2_048;
+const QUERY_REPLY_BYTES_MAX: u64 = 256 << 10;
+
 /// The result of a blocking command's task.
 pub(crate) enum Attempt {
     /// The reply. That of a poll has no meaning.
@@ -49,6 +53,8 @@ pub(super) struct Encoded {
     /// For the list of calls.
     first_key: Option<Key>,
     uses_bucket: bool,
+    /// Whether this node can answer it without the leader's executor.
+    is_query: bool,
     /// The declared keys of its writes, if the audit log needs them.
     audited_keys: Vec<Bytes>,
     /// How many replies it can get.
@@ -125,6 +131,13 @@ async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>),
     Ok((program, sources))
 }
 
+/// Returns whether a batch only looks up keys and elements. The versions of watched keys are left to the executor.
+fn is_query(batch: Batch<'_>, program: &Program) -> bool {
+    program.watched.is_empty()
+        && batch.invocations.iter().all(|one| one.command.is_lookup())
+        && batch.invocations.iter().map(|one| one.arguments.len()).sum::<usize>() <= QUERY_ARGUMENTS_MAX
+}
+
 /// Logs the keys whose values a command can show. A script and `SORT` can also read keys that they do not declare, so
 /// they are logged with all keys.
 fn audit_reads(call: &Call, bucket: &BucketName, invocation: Invocation<'_>) {
@@ -189,6 +202,7 @@ impl Encoded {
             reply_bytes_max: program.reply_bytes_max,
             first_key: batch.invocations.iter().find_map(|one| key(one.command.keys(one.arguments).next()?).ok()),
             uses_bucket: program.read_denial.is_none() || !program.watched.is_empty(),
+            is_query: is_query(batch, &program),
             replies: if program.is_transaction { count..=count } else { 1..=count },
         })
     }
@@ -274,7 +288,10 @@ impl Encoded {
     }
 
     async fn send(&self, call: &Call, bucket: &BucketName, waiter: Option<Waiter>) -> Result<Report, Error> {
-        let report = if self.uses_bucket {
+        let report = if self.uses_bucket && self.is_query && self.reply_bytes_max <= QUERY_REPLY_BYTES_MAX {
+            let send = |task, timeout_ms| call.backend().query(task, timeout_ms);
+            call.execute_with(bucket, self.first_key.clone(), self.program.clone(), waiter, send).await?
+        } else if self.uses_bucket {
             let send = |task, timeout_ms| call.backend().execute(task, timeout_ms);
             call.execute_with(bucket, self.first_key.clone(), self.program.clone(), waiter, send).await?
         } else {

@@ -116,6 +116,7 @@ delegate! {
     fn call_for(client: ClientId, operation: Operation, timeout_ms: u64) -> Result<Reply, Error>;
     fn request(client: ClientId, operation: typed::Operation, timeout_ms: u64) -> Result<typed::Reply, Error>;
     fn execute(task: Task, timeout_ms: u64) -> Result<Bytes, Error>;
+    fn query(task: Task, timeout_ms: u64) -> Result<Bytes, Error>;
     fn status() -> Result<NodeStatus, Error>;
     fn invite(offer: Invitation, timeout_ms: u64) -> Result<InvitedMember, Error>;
     fn accept_invitation(offer: Invitation) -> Result<(), Error>;

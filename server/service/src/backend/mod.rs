@@ -81,6 +81,13 @@ pub trait Backend: Clone + Unpin + 'static {
         async move { self.node()?.execute(task, timeout_ms).await }
     }
 
+    /// Like [`Backend::execute`], for a task that only reads, and whose work is proportional to what it reads. Any replica
+    /// can run it.
+    #[doc(hidden)]
+    fn query(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {
+        self.execute(task, timeout_ms)
+    }
+
     /// Returns the node's view of itself and its cluster. Never waits for another node.
     fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>>;
 

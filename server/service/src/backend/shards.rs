@@ -101,6 +101,10 @@ impl Backend for Shards {
         self.handle.execute(task, timeout_ms)
     }
 
+    fn query(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {
+        self.handle.query(task, timeout_ms)
+    }
+
     fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>> {
         self.handle.status()
     }

@@ -377,7 +377,7 @@ impl<B: Backend> Call<B> {
 
     /// Sends an operation to the shards. Its reservations last until the shards are done, even if
     /// the caller no longer waits. Otherwise, a client could cancel its calls to make more of them
-    /// at once.
+    /// at once. A range of a keyspace is the exception, because the node cancels it when its caller has left.
     async fn ask_detached(
         &self,
         operation: Operation,
@@ -399,10 +399,19 @@ impl<B: Backend> Call<B> {
         };
         let expected_bytes = operation.reply_bytes_max();
         self.note_sending();
-        let (sender, answer) = mailbox::reply();
+        let is_cancellable = matches!(&operation, Operation::Read(_, _, read @ ReadOp::Keyspace { .. }) if !read.needs_worker() && request.is_none());
+        let (mut sender, answer) = mailbox::reply();
         let (backend, client, keeps_request) = (self.backend.clone(), self.client.id(), self.keeps_request.get());
         runtime::spawn(async move {
-            let answer = backend.request(client, operation, left_ms).await;
+            let asked = async { Some(backend.request(client, operation, left_ms).await) };
+            let abandoned = async {
+                if !is_cancellable {
+                    std::future::pending::<()>().await;
+                }
+                sender.abandoned().await;
+                None
+            };
+            let Some(answer) = futures_lite::future::or(asked, abandoned).await else { return };
             drop((queued, place, decoded));
             let kept = if keeps_request { request } else { None };
             // If the caller is gone, this drops the answer and then its reservation.

@@ -92,6 +92,9 @@ impl Process {
 
     /// Describes the unfinished work of its shards, for people.
     pub fn unfinished(&self) -> Option<String> {
+        if !self.batches.is_idle() {
+            return Some("a batch of reads".to_owned());
+        }
         self.shards.iter().find_map(|running| {
             let counted = || (running.inbox.requests() > 0).then(|| "requests in the inbox".to_owned());
             let of_worker = || running.worker().unfinished().map(str::to_owned);

@@ -55,7 +55,8 @@ impl Process {
             // The released form does not show that a change of users is for the system group.
             let group = drey_core::internal::Operation::from(asked.operation.clone()).group(self.config.groups);
             let shard = group.map_or(0, |group| self.shard_of(group));
-            let deadline_ms = self.clock.read(shared.now_ms).mono_ms + asked.deadline_in_ms;
+            let now_ms = self.clock.read(shared.now_ms).mono_ms;
+            let deadline_ms = now_ms + asked.deadline_in_ms;
             let request = Request { deadline_ms, operation: asked.operation.clone() };
             let text = format_args!("n{}.{shard} <- {id} {request:?}", self.node);
             shared.trace.event_hashed_as(&(self.node, shard, id, &request), text);
@@ -67,7 +68,7 @@ impl Process {
                 Some(event.in_group(group).with_kind(EventKind::Received(CLIENTS, MessageId::Request(id.0))))
             });
             self.unanswered.insert(id, shared.now_ms + asked.deadline_in_ms);
-            if let Err(error) = self.accept(shard, id, request) {
+            if let Err(error) = self.accept(shard, id, request, now_ms) {
                 self.answer(id, Err(error), shared);
             }
         }
@@ -168,6 +169,9 @@ impl Process {
     /// Answers a request. Each must be answered exactly once.
     pub(super) fn answer(&mut self, id: RequestId, answer: Result<Reply, Error>, shared: &mut Shared) {
         shared.trace.event_hashed_as(&(self.node, id, &answer), format_args!("n{} -> {id} {answer:?}", self.node));
+        if self.batches.has(id) {
+            return self.batches.take_answer(id, answer.map(Into::into), shared.now_ms);
+        }
         if id.0 >= SUBMITTED {
             return self.collect(id, &answer, shared);
         }

@@ -8,6 +8,7 @@ mod jobs;
 mod messages;
 mod pending;
 mod proposals;
+mod read_batches;
 mod reads;
 mod shipping;
 mod spool;
@@ -104,6 +105,7 @@ pub struct Process {
     links: Links,
     pending: Pending,
     tasks: tasks::Tasks,
+    batches: read_batches::Batches,
     told: proposals::Told,
     /// Requests of clients that are not answered, with their deadlines.
     unanswered: SortedMap<RequestId, u64>,
@@ -170,6 +172,7 @@ impl Process {
         // The writes of the recovery must not wait for the first tick.
         shards.iter_mut().for_each(|shard| shard.inbox.push(Input::Tick));
         Process {
+            batches: read_batches::Batches::new(Rng::stream(plan.seed, "read batches", host as u64), shards.len()),
             host,
             node: config.node,
             backup: crate::backups::Memory::new(config.groups),
@@ -379,6 +382,7 @@ impl Process {
         if self.is_dead() {
             return;
         }
+        self.advance_batches(shared);
         self.finish_rounds(shared);
         self.finish_spool_jobs(shared);
         while let Some((number, done)) = self.finish_read(shared) {

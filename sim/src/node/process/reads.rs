@@ -142,6 +142,11 @@ impl Reads {
         Reads { reader, view: None, applied: SortedMap::new(), pool: SortedMap::new(), count: 0 }
     }
 
+    /// Returns the published view, as another shard finds it.
+    pub(super) fn view(&self) -> Option<Arc<StateView>> {
+        self.view.clone()
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.pool.is_empty()
     }

@@ -9,10 +9,11 @@ use drey_core::executor::{FinishedRound, Interpreter, Outcome, Overlay, Round, T
 use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::{Key, KeyRange};
-use drey_core::operation::{BatchOp, Command, Operation, Owner, Reply, Request, Write, WriteId};
+use drey_core::operation::{BatchOp, Command, Operation, Owner, ReadMode, Reply, Request, Write, WriteId};
 use drey_core::{Error, GroupId, RequestId, Term, internal};
 
 use super::Process;
+use super::read_batches::Call;
 use crate::checkers::waiters::Blocked;
 use crate::checkers::{Violation, counters};
 use crate::plan::Plan;
@@ -97,6 +98,17 @@ impl Tasks {
         self.repeated.retain(|_, of_call| *of_call != group);
     }
 
+    /// Runs a task that only reads. That is no round, so the checks of rounds must not see it.
+    pub(super) fn query(
+        &mut self,
+        run: impl FnOnce(&mut Tasks) -> Option<Result<Bytes, Error>>,
+    ) -> Option<Result<internal::Reply, Error>> {
+        self.term = None;
+        let reply = run(self);
+        self.committed_lists.clear();
+        Some(reply?.map(internal::Reply::Task))
+    }
+
     fn add(&mut self, mut program: Bytes, view: &mut Overlay) -> Result<Bytes, Unread> {
         let (request, by) = (program.get_u64(), program.get_u64());
         let key = Key::new(program.clone()).expect("it was a key");
@@ -161,7 +173,7 @@ impl Interpreter for Tasks {
 impl Process {
     /// Passes a client's request to its shard. A transaction with [`WriteId::AUTOMATIC`] and one
     /// increment stands for a task.
-    pub(super) fn accept(&mut self, number: usize, id: RequestId, request: Request) -> Result<(), Error> {
+    pub(super) fn accept(&mut self, number: usize, id: RequestId, request: Request, now_ms: u64) -> Result<(), Error> {
         let running = &mut self.shards[number];
         if let Operation::Write(command @ Command { id: Some(WriteId::AUTOMATIC), .. }) = &request.operation {
             let group = command.group(self.config.groups);
@@ -175,6 +187,9 @@ impl Process {
             {
                 let program = [&id.0.to_be_bytes()[..], &by.to_be_bytes(), key.as_bytes()].concat();
                 let mut task = Task::new(command.bucket.clone(), Owner::ANONYMOUS, program.into());
+                if *by == 0 && id.0.is_multiple_of(2) {
+                    return self.accept_in_batch(id, request.deadline_ms, Call::Query(task), now_ms);
+                }
                 // Some tasks use the end of their time only to learn their outcome, as pops do.
                 task.settle_ms = if id.0.is_multiple_of(4) { 400 } else { 0 };
                 return running.inbox.task(id, request.deadline_ms.saturating_sub(task.settle_ms), task);
@@ -197,6 +212,9 @@ impl Process {
             && read.bytes_max == REPLY_BYTES_MAX
         {
             *is_bounded = true;
+        }
+        if let internal::Operation::Read(group, ReadMode::Linearizable, read) = request.operation {
+            return self.accept_in_batch(id, request.deadline_ms, Call::Read(group, read), now_ms);
         }
         running.inbox.add_request(id, request).inspect(|()| self.tasks.waiting_writes.extend(waiting))
     }
