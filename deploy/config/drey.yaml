@@ -31,8 +31,8 @@
 # Interface to the kernel for sockets and files: auto, io_uring, epoll
 #runtime: "auto"
 
-# Number of worker threads (default: 1 below four cores, else one less than the cores; at most 8,
-# one per group and per 384MiB)
+# Number of worker threads (default: 1 below four cores, else one less than the cores; at most 32,
+# and one per 384MiB)
 #shards: 4
 
 # Form a new cluster of these nodes, including this one; each needs its name

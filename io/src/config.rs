@@ -68,7 +68,7 @@ pub struct Config {
     /// The runtime of the executors.
     pub runtime: RuntimeChoice,
     /// The number of executors. The default is 1 with fewer than 4 cores, and otherwise one per
-    /// core, with one core left for storage, but at most 8, one per group, and one per 384 MiB of
+    /// core, with one core left for storage, but at most 32, and one per 384 MiB of
     /// the [memory budget](crate::memory_budget).
     pub shards: Option<u32>,
     /// The number of groups that buckets are spread over. The default of a new cluster is 16.

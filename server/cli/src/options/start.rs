@@ -47,7 +47,7 @@ pub struct StartArgs {
     /// Interface to the kernel for sockets and files
     #[arg(long, env = "DREY_RUNTIME", value_enum, default_value_t, hide_env_values = true)]
     pub runtime: Runtime,
-    /// Number of worker threads [default: 1 below four cores, else one less than the cores; at most 8, one per group and per 384MiB]
+    /// Number of worker threads [default: 1 below four cores, else one less than the cores; at most 32, and one per 384MiB]
     #[arg(long, env = "DREY_SHARDS", value_name = "N", hide_env_values = true)]
     pub shards: Option<NonZeroU32>,
     /// Form a new cluster of these nodes, including this one; each needs its --name
