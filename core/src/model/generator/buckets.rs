@@ -73,7 +73,7 @@ impl Generator<'_> {
     }
 
     pub(super) fn compaction(&self) -> Write {
-        match self.dice.one_in(3) {
+        match self.dice.one_in(2) {
             true => Write::Keyspace(KeyspaceWrite::Compact { to: self.version() }),
             false => Write::Compact { to: self.moment() },
         }

@@ -32,11 +32,11 @@ impl Generator<'_> {
             3..=5 => KeyspaceWrite::GrantSession { session: self.session(self.lease_id()), ttl_ms },
             6 => KeyspaceWrite::Renew { ids: self.dice.several(1, 3, || self.lease()) },
             7 => KeyspaceWrite::Revoke { id: self.lease() },
-            8 => KeyspaceWrite::RevokeWithin {
+            8 | 9 => KeyspaceWrite::RevokeWithin {
                 id: self.lease(),
-                keys: self.dice.several(1, 2, || self.range()).into_iter().collect(),
+                keys: self.dice.several(0, 2, || self.range()).into_iter().collect(),
             },
-            9..=14 => {
+            10..=14 => {
                 self.of_keyspace(Transaction::new(Vec::new(), self.dice.several(1, 3, || self.guarded()), Vec::new()))
             }
             15..=17 => {
