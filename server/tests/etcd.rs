@@ -165,6 +165,34 @@ fn one_stream_has_a_watcher_for_each_of_thousands_of_keys() {
     });
 }
 
+/// They share one read, which must outlast the watcher that has started it.
+#[test]
+fn watchers_of_the_same_key_get_its_events_after_the_first_of_them_has_left() {
+    let server = Server::start();
+    run(async {
+        let channel = server.channel().await;
+        put(&channel, "key", 1).await;
+        let mut streams: Vec<Streaming<WatchResponse>> = Vec::new();
+        for _ in 0..4 {
+            let create = WatchCreateRequest { key: "key".into(), ..Default::default() };
+            let request = WatchRequest { create_request: Some(create), ..WatchRequest::default() };
+            let mut stream =
+                open(&channel, "/etcdserverpb.Watch/Watch", stream::once(request).chain(stream::pending())).await;
+            assert!(stream.message().await.unwrap().is_some_and(|response: WatchResponse| response.created));
+            streams.push(stream);
+        }
+        while streams.len() > 1 {
+            streams.remove(0);
+            let revision = put(&channel, "key", 1).await;
+            for stream in &mut streams {
+                let events = stream.message().await.unwrap().unwrap().events;
+                let revisions: Vec<_> = events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect();
+                assert_eq!(revisions, [revision]);
+            }
+        }
+    });
+}
+
 #[test]
 fn a_burst_of_keep_alives_with_a_frame_for_each_is_answered() {
     const COUNT: usize = 20_000;

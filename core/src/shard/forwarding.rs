@@ -194,7 +194,10 @@ impl Shard {
         let unanswered = if is_on(Mutation::NoLeaderForForwarded) { Error::NoLeader } else { Error::OutcomeUnknown };
         let mut reads_at_peers = Vec::new();
         let mut watches = Vec::new();
-        for (id, pending) in self.requests.iter() {
+        let ends_watches =
+            replicas.values().any(|replica| replica.refuses_watches().is_some() || replica.reachability.is_lost());
+        let concerned_watches = ends_watches.then(|| self.requests.watches()).into_iter().flatten();
+        for (id, pending) in self.requests.without_watches().chain(concerned_watches) {
             let error = match &pending.stage {
                 Stage::Leader { group, .. } if is_lost(group) => Error::NoLeader,
                 Stage::Peer { group, peer, .. } if is_silent(group, *peer) => unanswered.clone(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::operation::typed::{Command, ReadOp};
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{GroupId, NodeId, RequestId, Version};
 
 /// An unanswered request.
@@ -80,6 +80,11 @@ impl Stage {
 pub(super) struct Requests {
     /// They are boxed, because the map moves its values whenever the oldest one is removed.
     pending: SortedMap<RequestId, Box<Pending>>,
+    /// The requests in `Stage::Watching`, each with its first deadline. They are apart from the others, so that a tick
+    /// need not visit them.
+    watches: SortedMap<RequestId, (u64, Box<Pending>)>,
+    /// The same, in the order of these deadlines.
+    watch_deadlines: SortedSet<(u64, RequestId)>,
     /// The requests that were sent to peers, by the number of the message.
     forwards: SortedMap<u64, RequestId>,
     /// The requests in `Stage::Leader`, and maybe some that no longer are.
@@ -89,8 +94,6 @@ pub(super) struct Requests {
     next_forward: u64,
     /// The number of ids that the shard has given out.
     own_ids: u64,
-    /// The number of requests in `Stage::Watching`.
-    watching: usize,
 }
 
 impl Requests {
@@ -102,18 +105,24 @@ impl Requests {
 
     /// Returns the number of requests, without those that wait for a change.
     pub(super) fn len(&self) -> usize {
-        self.pending.len() - self.watching
+        self.pending.len()
     }
 
     /// Returns whether nothing is left of any request.
     pub(super) fn is_idle(&self) -> bool {
-        let Requests { pending, forwards, leaderless, refused, watching, next_forward: _, own_ids: _ } = self;
-        pending.is_empty() && forwards.is_empty() && leaderless.is_empty() && refused.is_empty() && *watching == 0
+        let Requests { pending, forwards, leaderless, refused, watches, watch_deadlines, next_forward: _, own_ids: _ } =
+            self;
+        pending.is_empty()
+            && forwards.is_empty()
+            && leaderless.is_empty()
+            && refused.is_empty()
+            && watches.is_empty()
+            && watch_deadlines.is_empty()
     }
 
     /// Returns how many requests wait for a change.
     pub(super) fn watching(&self) -> usize {
-        self.watching
+        self.watches.len()
     }
 
     /// Adds a request.
@@ -121,9 +130,13 @@ impl Requests {
         if matches!(pending.stage, Stage::Leader { .. }) {
             self.leaderless.push(id);
         }
-        self.watching += usize::from(matches!(pending.stage, Stage::Watching { .. }));
-        let replaced = self.pending.insert(id, Box::new(pending));
-        assert!(replaced.is_none(), "request ids are unique among the unanswered");
+        let is_new = if matches!(pending.stage, Stage::Watching { .. }) {
+            self.watch_deadlines.insert((pending.deadline_ms, id));
+            self.watches.insert(id, (pending.deadline_ms, Box::new(pending))).is_none()
+        } else {
+            self.pending.insert(id, Box::new(pending)).is_none()
+        };
+        assert!(is_new, "request ids are unique among the unanswered");
     }
 
     /// Adds a peer's request, with an id of this shard.
@@ -144,7 +157,7 @@ impl Requests {
     }
 
     pub(super) fn get(&self, id: RequestId) -> Option<&Pending> {
-        self.pending.get(&id).map(|pending| &**pending)
+        self.pending.get(&id).or_else(|| Some(&self.watches.get(&id)?.1)).map(|pending| &**pending)
     }
 
     /// Returns whether a request is unanswered and within its deadline. A late one stays until the next tick.
@@ -153,7 +166,7 @@ impl Requests {
     }
 
     pub(super) fn get_mut(&mut self, id: RequestId) -> Option<&mut Pending> {
-        self.pending.get_mut(&id).map(|pending| &mut **pending)
+        self.pending.get_mut(&id).or_else(|| Some(&mut self.watches.get_mut(&id)?.1)).map(|pending| &mut **pending)
     }
 
     /// Lets a request wait for a leader again. If the leader itself has refused it, it waits until
@@ -192,11 +205,14 @@ impl Requests {
     }
 
     pub(super) fn remove(&mut self, id: RequestId) -> Option<Pending> {
-        let pending = self.pending.remove(&id)?;
+        let Some(pending) = self.pending.remove(&id) else {
+            let (deadline_ms, watch) = self.watches.remove(&id)?;
+            self.watch_deadlines.remove(&(deadline_ms, id));
+            return Some(*watch);
+        };
         if let Some((_, forward)) = pending.stage.sent_to() {
             self.forwards.remove(&forward);
         }
-        self.watching -= usize::from(matches!(pending.stage, Stage::Watching { .. }));
         Some(*pending)
     }
 
@@ -215,13 +231,17 @@ impl Requests {
     }
 
     /// Returns the requests whose deadline has passed, or that have waited too long for a leader,
-    /// sorted.
-    pub(super) fn late(&self, now_ms: u64) -> Vec<RequestId> {
+    /// sorted. The deadline of a watch can have moved by a tick.
+    pub(super) fn late(&self, now_ms: u64, tick_ms: u64) -> Vec<RequestId> {
         let late = self.pending.iter().filter(|(_, pending)| {
             let leader_is_late = matches!(pending.stage, Stage::Leader { until_ms, .. } if until_ms <= now_ms);
             pending.deadline_ms <= now_ms || leader_is_late
         });
-        late.map(|(&id, _)| id).collect()
+        let mut late: Vec<RequestId> = late.map(|(&id, _)| id).collect();
+        let due = self.watch_deadlines.iter().take_while(|(deadline_ms, _)| *deadline_ms <= now_ms + tick_ms);
+        late.extend(due.map(|(_, id)| *id).filter(|id| !self.is_wanted(*id, now_ms)));
+        late.sort_unstable();
+        late
     }
 
     /// Takes the requests that wait for a leader. The caller puts back those that still do.
@@ -240,11 +260,17 @@ impl Requests {
         with.map(|(&id, _)| id).collect()
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = (RequestId, &Pending)> {
+    /// Returns the requests that wait for a change.
+    pub(super) fn watches(&self) -> impl Iterator<Item = (RequestId, &Pending)> {
+        self.watches.iter().map(|(&id, (_, watch))| (id, &**watch))
+    }
+
+    /// Returns all other requests.
+    pub(super) fn without_watches(&self) -> impl Iterator<Item = (RequestId, &Pending)> {
         self.pending.iter().map(|(&id, pending)| (id, &**pending))
     }
 
     pub(super) fn all(&self) -> Vec<RequestId> {
-        self.pending.keys().copied().collect()
+        self.pending.keys().chain(self.watches.keys()).copied().collect()
     }
 }

@@ -48,7 +48,7 @@ impl Shard {
 
     /// Answers the requests whose deadline has passed, or that have waited too long for a leader.
     fn answer_late_requests(&mut self, now: Tick) {
-        let late = self.requests.late(now.mono_ms);
+        let late = self.requests.late(now.mono_ms, self.config.timing.tick_ms);
         if !late.is_empty() {
             self.replicas.values_mut().for_each(|replica| replica.forget_reads(&late));
         }

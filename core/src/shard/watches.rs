@@ -85,7 +85,7 @@ impl Shard {
     pub(super) fn end_watches_of(&mut self, group: GroupId) {
         let is_waiting =
             |stage: &Stage| matches!(stage, Stage::Watching { group: of, next: Some(_), .. } if *of == group);
-        let waiting = self.requests.iter().filter(|(_, pending)| is_waiting(&pending.stage));
+        let waiting = self.requests.watches().filter(|(_, pending)| is_waiting(&pending.stage));
         let waiting: Vec<RequestId> = waiting.map(|(id, _)| id).collect();
         waiting.into_iter().for_each(|id| self.end_watch(id));
     }

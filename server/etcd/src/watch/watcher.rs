@@ -5,7 +5,6 @@ use std::rc::Rc;
 use drey_core::operation::keyspace::Event;
 use drey_core::{Error, Version};
 use drey_etcd_api::{self as api, EventType, FilterType, Header, WatchCreateRequest, WatchResponse};
-use drey_io::calls::watch::WAIT;
 use drey_io::runtime;
 use drey_service::keyspace::{self, Batch};
 use prost::Message;
@@ -14,6 +13,8 @@ use tokio::sync::{Notify, Semaphore};
 use crate::requests;
 use crate::responses::key_value;
 
+/// How long a read waits for a watcher that wants no progress. Each new read costs an idle node CPU time.
+const WAIT_MS: u64 = 60_000;
 /// The interval of `progress_notify`. A wait can end a little early.
 const PROGRESS_MS: u64 = 5_000;
 const EARLY_MS_MAX: u64 = 500;
@@ -57,7 +58,7 @@ impl Watcher {
     pub(super) async fn read(mut self: Box<Self>, waits: bool, turns: Rc<Semaphore>) -> Read {
         let _turn = if self.reader.is_behind() { turns.acquire().await.ok() } else { None };
         let until_progress = |heard_ms: u64| (heard_ms + PROGRESS_MS).saturating_sub(runtime::now().mono_ms);
-        let wait_ms = self.heard_ms.map_or(WAIT.as_millis() as u64, until_progress).max(EARLY_MS_MAX);
+        let wait_ms = self.heard_ms.map_or(WAIT_MS, until_progress).max(EARLY_MS_MAX);
         let batch = self.reader.read(if waits { wait_ms } else { 0 }, self.interrupt.notified()).await;
         // A node that is cut off ends each wait at once.
         if batch.as_ref().is_err_and(|error| *error.plain() == Error::NoLeader) {

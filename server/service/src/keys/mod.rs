@@ -7,4 +7,5 @@ pub mod kv;
 pub mod largest;
 pub mod scan;
 pub mod search;
+pub(crate) mod shared_waits;
 pub mod watch;

@@ -17,6 +17,7 @@ use drey_io::metrics::Watching;
 use drey_io::runtime;
 use futures_lite::{Stream, stream};
 
+use super::shared_waits::{Operations, Wait};
 use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::{Backend, Call};
@@ -101,6 +102,7 @@ async fn read<B: Backend>(
         let needs_memory = read.bytes_max > SMALL_REPLY_BYTES_MAX;
         // A watcher must not hold memory while it waits.
         let skips_wait = needs_memory && std::mem::take(&mut read.waits);
+        let waits = read.waits;
         let operation = Operation::Read(group, mode, ReadOp::Changes { read, is_bounded: true });
         part.authorize(&operation)?;
         part.catch_up().await?;
@@ -108,7 +110,12 @@ async fn read<B: Backend>(
             let mut turn_wait_ms = if u128::from(left_ms) < WAIT.as_millis() { left_ms } else { TURN_WAIT_MS };
             Box::pin(part.reserve_reply(watcher.bytes_max(), &mut turn_wait_ms)).await?;
         }
-        let reply = part.backend().request(ClientId::default(), operation.clone(), left_ms).await?;
+        let reply = if waits {
+            let operations = || Operations { read: operation.clone(), interrupt: None };
+            Wait::join(part.backend(), &operation, left_ms, operations).reply().await?
+        } else {
+            part.backend().request(ClientId::default(), operation.clone(), left_ms).await?
+        };
         // The permission may have been revoked while the read was waiting.
         part.authorize(&operation)?;
         let is_too_large = matches!(reply, Reply::TooLarge { .. });

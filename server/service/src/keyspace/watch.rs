@@ -1,6 +1,5 @@
 //! The position of a keyspace's watcher. Nothing is queued for it: it reads when its client is ready.
 
-use std::pin::pin;
 use std::sync::atomic::Ordering::Relaxed;
 
 use drey_core::internal::{Operation, Reply};
@@ -8,14 +7,13 @@ use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::ReadMode;
 use drey_core::operation::keyspace::{Event, EventsEnd, EventsRead, FIRST_VERSION, Header, KeyspaceRead, Outcome};
 use drey_core::{Error, Version};
-use drey_io::ClientId;
 use drey_io::metrics::Watching;
-use drey_io::runtime;
 use futures_lite::future;
 
 use super::{Keyspace, outcome, wrong_outcome};
 use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
+use crate::keys::shared_waits::{Operations, Wait};
 use crate::{Backend, Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
 
 /// The size of the events that a read returns while there are more.
@@ -29,8 +27,6 @@ pub struct Watcher {
     name: BucketName,
     read: EventsRead,
     reads_store: bool,
-    /// Whether its shard may have a read of it that waits.
-    is_waiting: bool,
     watching: Watching,
     _permit: Permit,
 }
@@ -65,7 +61,6 @@ impl Keyspace<'_> {
         let (permit, range) = crate::keys::watch::begin(self.call, &range, places)?;
         let mut read = EventsRead::default();
         (read.range, read.from, read.with_previous) = (range, from.max(FIRST_VERSION), with_previous);
-        read.watcher = self.call.client().budgets().next_watcher.fetch_add(1, Relaxed);
         read.bytes_max = SMALL_REPLY_BYTES_MAX;
         Ok(Watcher {
             _permit: permit,
@@ -74,7 +69,6 @@ impl Keyspace<'_> {
             name: self.name.clone(),
             read,
             reads_store: false,
-            is_waiting: false,
         })
     }
 }
@@ -105,18 +99,17 @@ impl Watcher {
         self.read.waits = wait_ms > 0 && !self.is_behind();
         let source = if self.reads_store { KeyspaceRead::StoredEvents } else { KeyspaceRead::Events };
         let operation = self.operation(source(self.read.clone()));
-        let left_ms = if self.read.waits { wait_ms } else { TIMEOUT_DEFAULT_MS };
-        self.is_waiting = self.read.waits;
-        let reply = {
-            let reply = pin!(part.backend().request(part.client().id(), operation.clone(), left_ms));
-            let woken = async {
+        let reply = if self.read.waits {
+            let wait = Wait::join(part.backend(), &operation, wait_ms, || self.operations_of_wait());
+            let interrupted = async {
                 interrupt.await;
-                self.wake();
+                wait.interrupt();
                 future::pending().await
             };
-            future::or(reply, woken).await
+            future::or(wait.reply(), interrupted).await
+        } else {
+            part.backend().request(part.client().id(), operation.clone(), TIMEOUT_DEFAULT_MS).await
         };
-        self.is_waiting = false;
         // The permission may have been revoked while the read was waiting.
         part.authorize(&operation)?;
         self.take(reply, part)
@@ -161,20 +154,10 @@ impl Watcher {
         Keyspace { call: &self.call, name: &self.name }.read_operation(ReadMode::Local, read)
     }
 
-    fn wake(&self) {
-        if self.is_waiting {
-            let (backend, wake) = (self.call.backend().clone(), self.operation(KeyspaceRead::Wake(self.read.watcher)));
-            // If this fails, the read ends at its deadline.
-            runtime::spawn_boxed(
-                async move { drop(backend.request(ClientId::default(), wake, TIMEOUT_DEFAULT_MS).await) },
-            );
-        }
-    }
-}
-
-impl Drop for Watcher {
-    /// Otherwise, a client that cancels watches could fill its shard with waiting reads.
-    fn drop(&mut self) {
-        self.wake();
+    fn operations_of_wait(&self) -> Operations {
+        let mut read = self.read.clone();
+        read.watcher = self.call.client().budgets().next_watcher.fetch_add(1, Relaxed);
+        let interrupt = Some(self.operation(KeyspaceRead::Wake(read.watcher)));
+        Operations { read: self.operation(KeyspaceRead::Events(read)), interrupt }
     }
 }
