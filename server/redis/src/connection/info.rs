@@ -161,6 +161,8 @@ const NOTIFICATIONS: &str = "notify-keyspace-events";
 
 const CLUSTER: &str = "cluster-enabled";
 
+const POLICY: &str = "maxmemory-policy";
+
 /// The events that this setting can name in Redis.
 const NOTIFICATION_FLAGS: &[u8] = b"AKEg$lshzxetdmnoc";
 
@@ -173,7 +175,7 @@ const SETTINGS: &[(&str, &str)] = &[
     ("databases", "16"),
     ("loglevel", "notice"),
     ("maxmemory", "0"),
-    ("maxmemory-policy", "noeviction"),
+    (POLICY, "noeviction"),
     (NOTIFICATIONS, "AKE"),
     ("proto-max-bulk-len", "1572864"),
     ("replica-read-only", "no"),
@@ -200,7 +202,12 @@ pub(crate) async fn eviction_policy(call: &Call, bucket: &BucketName) -> &'stati
 }
 
 /// `CONFIG GET`.
-pub(crate) async fn settings(mode: Mode, policy: &'static str, patterns: &[bytes::Bytes]) -> Result<Value, Refusal> {
+pub(crate) async fn settings(
+    call: &Call,
+    mode: Mode,
+    bucket: &BucketName,
+    patterns: &[bytes::Bytes],
+) -> Result<Value, Refusal> {
     if patterns.iter().any(|pattern| pattern.len() > PATTERN_BYTES_MAX) {
         return Err(Refusal::limit(format_args!("a pattern for settings may have {PATTERN_BYTES_MAX} bytes")));
     }
@@ -214,9 +221,12 @@ pub(crate) async fn settings(mode: Mode, policy: &'static str, patterns: &[bytes
         slice.yield_if_used().await;
     }
     let wanted = SETTINGS.iter().zip(is_wanted).filter(|(_, is_wanted)| *is_wanted);
+    // A read makes the next writes of its shard slower, and many clients ask for other settings when they connect.
+    let wants_policy = wanted.clone().any(|((name, _), _)| *name == POLICY);
+    let policy = if wants_policy { eviction_policy(call, bucket).await } else { "" };
     let value_of = |name, value| match name {
         CLUSTER if mode == Mode::Cluster => "yes",
-        "maxmemory-policy" => policy,
+        POLICY => policy,
         _ => value,
     };
     Ok(Value::fields(wanted.map(|(&(name, value), _)| (name, Value::text(value_of(name, value))))))

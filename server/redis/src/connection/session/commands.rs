@@ -103,7 +103,7 @@ impl Session {
             "COPY" => moves::copy(call, &self.bucket, arguments).await,
             "COMMAND" => describe(arguments),
             "CONFIG" if is(&arguments[0], "GET") && arguments.len() > 1 => {
-                info::settings(self.mode, info::eviction_policy(call, &self.bucket).await, &arguments[1..]).await
+                info::settings(call, self.mode, &self.bucket, &arguments[1..]).await
             }
             "CONFIG" if is(&arguments[0], "SET") => info::set(&arguments[1..]),
             "CONFIG" => Err(Refusal::limit("only CONFIG GET and CONFIG SET are supported")),
