@@ -138,6 +138,7 @@ pub mod internal {
     pub use crate::read_pool::client_of;
     pub use crate::released::{names_full_disk, remedy_in};
     pub use crate::runtime::stalls::ReadTime;
+    pub use crate::threads::SMALL_STACK_BYTES;
     pub use drey_core::internal::{Obstacle, ReplicaReadiness};
 
     /// Returns the members, as far as a node knows them.

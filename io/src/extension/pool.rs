@@ -173,7 +173,7 @@ impl TaskPool {
     /// pass its CPU on to them.
     pub(crate) fn start(self: &Arc<Self>) -> io::Result<(Started, JoinHandle<()>)> {
         let pool = Arc::clone(self);
-        let thread = threads::spawn("drey-tasks", move || thread::scope(|scope| pool.start_threads(scope)))?;
+        let thread = threads::spawn_small("drey-tasks", move || thread::scope(|scope| pool.start_threads(scope)))?;
         Ok((Started(Arc::clone(self)), thread))
     }
 

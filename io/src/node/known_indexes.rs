@@ -183,7 +183,7 @@ impl IndexSaver {
         indexes.load(&path);
         let (stop, stopped) = mpsc::channel();
         let (running, ended) = mpsc::channel();
-        thread::Builder::new().name("drey-indexes".to_owned()).spawn(move || {
+        crate::threads::spawn_small("drey-indexes", move || {
             indexes.keep_saved(&path, &stopped);
             drop(running);
         })?;

@@ -339,7 +339,7 @@ impl Thread {
             RuntimeKind::Epoll => Executor::Epoll(epoll::Executor::make()?),
         };
         task::set_worker(Worker::start(format!("{}-calls", self.executor))?);
-        file::set_writer(Worker::start(format!("{}-log", self.executor))?);
+        file::set_writer(Worker::start_small(format!("{}-log", self.executor))?);
         let watch = Watch::new(&self.executor)?;
         // All other threads are started before this, so that they are not pinned.
         if let Some(cpu) = self.cpu

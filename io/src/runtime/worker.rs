@@ -21,8 +21,17 @@ pub(super) struct Worker {
 impl Worker {
     /// Starts the thread. It may run on the CPUs that the calling thread may use.
     pub(super) fn start(name: String) -> io::Result<Worker> {
+        Worker::start_with(|work| threads::spawn(&name, work))
+    }
+
+    /// Like [`Worker::start`], for calls that need only a small stack.
+    pub(super) fn start_small(name: String) -> io::Result<Worker> {
+        Worker::start_with(|work| threads::spawn_small(&name, work))
+    }
+
+    fn start_with(spawn: impl FnOnce(Job) -> io::Result<std::thread::JoinHandle<()>>) -> io::Result<Worker> {
         let (sender, jobs) = mpsc::channel::<Job>();
-        threads::spawn(&name, move || jobs.into_iter().for_each(|job| job()))?;
+        spawn(Box::new(move || jobs.into_iter().for_each(|job| job())))?;
         Ok(Worker { jobs: sender })
     }
 

@@ -16,7 +16,7 @@ const LAST_MESSAGE_WITHIN: Duration = Duration::from_secs(1);
 /// Starts a thread whose panic aborts the process.
 pub(crate) fn spawn(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<JoinHandle<()>> {
     let thread = name.to_owned();
-    super::spawn(name, move || {
+    super::spawn_small(name, move || {
         if catch_unwind(AssertUnwindSafe(work)).is_err() {
             abort(format!("the thread {thread} panicked"));
         }

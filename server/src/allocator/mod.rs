@@ -78,7 +78,12 @@ pub(crate) fn return_freed_memory() {
         }
     };
     // If the thread cannot start, the node works, but uses more memory.
-    drop(thread::Builder::new().name("drey-memory".to_owned()).spawn(work));
+    drop(
+        thread::Builder::new()
+            .name("drey-memory".to_owned())
+            .stack_size(drey_io::internal::SMALL_STACK_BYTES)
+            .spawn(work),
+    );
 }
 
 fn collect() {

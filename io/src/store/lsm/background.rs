@@ -73,7 +73,7 @@ impl Background {
 
     fn spawn(&mut self, name: &str, run: impl FnOnce(&Shared) + Send + 'static) -> io::Result<()> {
         let shared = Arc::clone(&self.shared);
-        self.threads.push(threads::spawn(name, move || run(&shared))?);
+        self.threads.push(threads::spawn_small(name, move || run(&shared))?);
         Ok(())
     }
 

@@ -62,7 +62,10 @@ impl LineQueue {
         let (sender, items) = mpsc::sync_channel(lines_max);
         let counts = Arc::<Counts>::default();
         let writer = Writer { stream, counts: Arc::clone(&counts), lost_reported: 0, report_loss };
-        thread::Builder::new().name("drey-log".to_owned()).spawn(move || writer.run(&items, report))?;
+        thread::Builder::new()
+            .name("drey-log".to_owned())
+            .stack_size(drey_io::internal::SMALL_STACK_BYTES)
+            .spawn(move || writer.run(&items, report))?;
         Ok(LineQueue { sender, counts, lines_max })
     }
 
