@@ -44,6 +44,9 @@ struct ClusterEvent {
 /// Returns the differences between the behavior of a bucket and what its cell expects.
 fn judge(state: &State, subject: &Subject, lost: &[&str]) -> Vec<String> {
     let mut faults = Vec::new();
+    if !becomes_true(|| counts_exactly(subject)) {
+        faults.push("`DBSIZE` differs from the number of its keys".to_owned());
+    }
     for (behavior, probe) in state.behaviors() {
         if lost.contains(&behavior) {
             if probe(subject) {
@@ -51,21 +54,35 @@ fn judge(state: &State, subject: &Subject, lost: &[&str]) -> Vec<String> {
             }
             continue;
         }
-        let deadline = Instant::now() + WITHIN;
-        while !probe(subject) {
-            if Instant::now() > deadline {
-                faults.push(format!("it has lost the behavior `{behavior}`"));
-                break;
-            }
-            thread::sleep(Duration::from_millis(20));
+        if !becomes_true(|| probe(subject)) {
+            faults.push(format!("it has lost the behavior `{behavior}`"));
         }
     }
     faults
 }
 
+fn becomes_true(probe: impl Fn() -> bool) -> bool {
+    let deadline = Instant::now() + WITHIN;
+    while !probe() {
+        if Instant::now() > deadline {
+            return false;
+        }
+        thread::sleep(Duration::from_millis(20));
+    }
+    true
+}
+
+/// After a first count, a node keeps a tally of a bucket's keys, which each event must keep exact. A bucket that cannot be
+/// listed cannot be counted either.
+fn counts_exactly(subject: &Subject) -> bool {
+    let listed = subject.redis(&["KEYS *"]).map(|keys| format!(":{}", keys.split_whitespace().count()));
+    subject.redis(&["DBSIZE"]).ok() == listed.ok()
+}
+
 fn try_pair(table: &Table, state: &State, event: &Event, subject: &Subject) -> Vec<String> {
     (state.enter)(subject);
     (event.prepare)(subject);
+    assert!(becomes_true(|| counts_exactly(subject)), "{}, {}: the first count", event.name, state.name);
     let before = subject.contents();
     match (table.cell(event.name, state), (event.run)(subject)) {
         (Cell::Loses(lost), Ok(after)) => judge(state, &after, &lost),

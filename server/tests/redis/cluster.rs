@@ -140,3 +140,43 @@ async fn nothing_follows_a_transaction_or_selection_that_a_starting_node_refuses
         assert!(replies.starts_with("-CLUSTERDOWN") && replies.lines().count() == 1, "{replies}");
     }
 }
+
+/// The readers of a shard share their views, and each node looks up the elements of collections itself.
+#[tokio::test]
+async fn concurrent_readers_on_all_nodes_see_each_acknowledged_write() {
+    const WRITES: usize = 60;
+    const READS: [&str; 4] = ["GET text", "HGET hash field", "ZSCORE scores member", "LINDEX list 0"];
+    let cluster = start().await;
+    let mut writer = connect(&cluster, 0);
+    let mut write = |number| {
+        let commands = [
+            format!("SET text {number}"),
+            format!("HSET hash field {number}"),
+            format!("ZADD scores {number} member"),
+            format!("LPUSH list {number}"),
+        ];
+        commands.iter().for_each(|command| assert!(!writer.request(command).starts_with('-'), "{command}"));
+    };
+    write(0);
+    let acknowledged = AtomicUsize::new(0);
+    let read = |mut reader: Redis, command: &str| loop {
+        let least = acknowledged.load(Ordering::SeqCst);
+        let first = reader.request(&[command; 4].join("\r\n"));
+        for reply in [first, reader.reply(), reader.reply(), reader.reply()] {
+            assert!(reply.parse::<usize>().is_ok_and(|number| number >= least), "{command}: {reply} after {least}");
+        }
+        if least == WRITES {
+            break;
+        }
+    };
+    thread::scope(|scope| {
+        for (node, command) in (0..3).flat_map(|node| READS.map(|command| (node, command))) {
+            let reader = connect(&cluster, node);
+            scope.spawn(move || read(reader, command));
+        }
+        for number in 1..=WRITES {
+            write(number);
+            acknowledged.store(number, Ordering::SeqCst);
+        }
+    });
+}
