@@ -104,11 +104,12 @@ impl ShardHandle {
     ) -> impl Future<Output = Result<Reply, Error>> + use<'_> {
         let group = operation.group(self.groups());
         let shard = group.map_or(self.shard, |group| shard_of(group, self.node.shared.shards));
-        let joined = self.join_batch(client, operation, timeout_ms);
+        // Boxed, because it has its operation, and would make the future of every other call larger.
+        let joined = self.join_batch(client, operation, timeout_ms).map(|read| Box::pin(self.read_in_batch(read)));
         let sent = joined.map_err(|operation| self.send(client, shard, operation, timeout_ms));
         async move {
             let answer = match sent {
-                Ok(read) => self.read_in_batch(read).await,
+                Ok(read) => read.await,
                 Err(asked) => asked.await,
             };
             let (error, group) = match (answer, group) {

@@ -82,7 +82,7 @@ pub(super) struct BatchedRead {
 
 impl ShardHandle {
     /// Lets an operation join a batch, or returns it.
-    #[allow(clippy::result_large_err, reason = "both are moved into the future of the call")]
+    #[allow(clippy::result_large_err, reason = "the caller gets its own operation back")]
     pub(super) fn join_batch(
         &self,
         client: ClientId,
