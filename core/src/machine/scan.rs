@@ -161,6 +161,11 @@ impl Catalog {
         })
     }
 
+    /// Fails if the first copy of an import has brought only a part of a bucket's keys.
+    pub(crate) fn check_has_all_keys(&self, bucket: &BucketName) -> Result<(), Error> {
+        self.buckets.histories.get(bucket).map_or(Ok(()), |history| history.check_complete())
+    }
+
     /// Starts a scan of all keys of a bucket that loads no values.
     pub(crate) fn scan_to_count(&self, bucket: &BucketName, with_sizes: bool) -> Result<Scan, Error> {
         let values = if with_sizes { Values::Lengths } else { Values::Empty };

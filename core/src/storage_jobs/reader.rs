@@ -217,6 +217,7 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
             Position::Keys(Arc::clone(view), catalog.scan(bucket, range, *limit, *reverse, *keys_only)?)
         }
         ReadOp::Count { bucket, with_sizes } => {
+            catalog.check_has_all_keys(bucket)?;
             if !with_sizes && let Some(info) = catalog.known_count(&*view.store, bucket)? {
                 return Ok(Outcome::Answer(Ok(Reply::Buckets(vec![info]))));
             }
