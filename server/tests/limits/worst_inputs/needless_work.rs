@@ -78,7 +78,7 @@ fn work_on_keys_reads_no_values() {
         check(&format!("SELECT {bucket}"));
         reads.iter().for_each(|lines| check(lines));
     }
-    for command in ["TYPE", "TTL", "STRLEN", "EXISTS", "DEL"] {
+    for command in ["TYPE", "TTL", "STRLEN", "EXISTS"] {
         check(&format!("EVAL \"for n = 0, {} do redis.call('{command}', 's' .. n) end\" 0", KEYS / 2 - 1));
     }
     check(&format!("DEL{keys}"));
