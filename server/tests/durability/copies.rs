@@ -62,6 +62,13 @@ async fn a_copy_shows_its_progress_and_outlasts_the_log() {
     cluster.start_node(new);
     let copy = connect(cluster.address(new)).bucket("default");
     let deadline = Instant::now() + TIMEOUT;
+    // Until it has the snapshot, the new member forwards its local reads, so they would not show the end of the copy.
+    let group = format!(" group={} ", received["group"]);
+    let is_sent = |line: &str| line.contains("sent snapshot") && line.contains(&group);
+    while !cluster.log(0).lines().any(is_sent) {
+        assert!(Instant::now() < deadline, "the snapshot has not been sent\n{}", cluster.logs());
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
     for write in WRITES..KEYS + WRITES {
         let read = async || copy.get_with(format!("key{}", write % KEYS), ReadMode::Local).await;
         while !read().await.is_ok_and(|entry| entry.is_some_and(|entry| entry.value == vec![write as u8; VALUE_BYTES]))
@@ -70,8 +77,8 @@ async fn a_copy_shows_its_progress_and_outlasts_the_log() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
-    let (log, group) = (cluster.log(0), format!(" group={} ", received["group"]));
-    let sent = log.lines().filter(|line| line.contains("sent snapshot") && line.contains(&group));
+    let log = cluster.log(0);
+    let sent = log.lines().filter(|line| is_sent(line));
     assert!(
         sent.count() == 1 && !log.lines().any(|line| line.contains("begin again") && line.contains(&group)),
         "{log}"
