@@ -4,8 +4,8 @@
 //! all of them, and each read then runs on a view that has that index. A batch takes no read once it has asked,
 //! because its index says nothing about writes that were acknowledged since.
 //!
-//! Whatever this cannot answer goes to the shard of the group, like any other read. So only that shard waits for a
-//! disk, forwards reads to the leader, and reports damage.
+//! A read that its batch cannot answer goes to the shard of its group, like any other read. That shard passes it to the
+//! pool or to the leader, and reports damage.
 
 use std::cell::OnceCell;
 use std::sync::Arc;
@@ -53,11 +53,11 @@ struct Open<B> {
 
 /// What a batch asks its readers to do.
 pub enum Verdict {
-    /// They read this view.
+    /// The readers use this view.
     Read(ConfirmedView),
-    /// They go to the shard of the group with this mode.
+    /// The reads go to the shard of their group, with this mode.
     Send(ReadMode),
-    /// They fail, as they would have there.
+    /// The reads fail with the error that the shard of their group has returned.
     Fail(Error),
 }
 
