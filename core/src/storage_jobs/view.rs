@@ -66,7 +66,8 @@ impl StateView {
     #[doc(hidden)]
     pub fn reads_to_fetch(&self, group: GroupId, commands: Bytes) -> Vec<(Bytes, Detail)> {
         let mut reads = self.catalog(group).map(|catalog| catalog.keys_read_by(commands)).unwrap_or_default();
-        reads.sort_unstable_by(|(one, _), (other, _)| one.cmp(other));
+        // Of several reads of a key, one that needs its value comes first, and stays.
+        reads.sort_unstable();
         reads.dedup_by(|(one, _), (other, _)| one == other);
         reads.retain(|(key, _)| !self.store.is_in_memory(key));
         reads

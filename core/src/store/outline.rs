@@ -38,7 +38,7 @@ impl<H: AsRef<[u8]>> Outline<H> {
 pub type VisitOutline<'a> = &'a mut dyn FnMut(&[u8], Outline<&[u8]>) -> ControlFlow<()>;
 
 /// How much of the values a read needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Detail {
     /// The read needs whole values.
     Values,

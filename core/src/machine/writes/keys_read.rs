@@ -27,9 +27,13 @@ impl Catalog {
                     Effect::Nothing => false,
                 };
                 if let (Some(key), true) = (key_use.keys.only(), is_read && key_use.when != When::Failure) {
-                    let is_replaced = matches!(key_use.effect, Effect::Put { .. } | Effect::Remove);
-                    let needs_value =
-                        !is_replaced || key_use.reading == Reading::Returned || self.has_history(&command.bucket);
+                    let needs_value = match key_use.effect {
+                        _ if key_use.reading == Reading::Returned => true,
+                        // Nearly all comparisons are of versions, and the outline of a small value is all of it.
+                        Effect::Nothing => false,
+                        Effect::Put { .. } | Effect::Remove => self.has_history(&command.bucket),
+                        Effect::Update(_) | Effect::Edit(_) | Effect::Touch => true,
+                    };
                     store_keys.push((data.key(key), Detail::values_if(needs_value)));
                 }
             });

@@ -1,6 +1,6 @@
 //! Checks that the cost of a call does not grow with data or clients that it has no use for.
 
-use std::io::BufReader;
+use std::io::{BufReader, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
@@ -78,11 +78,60 @@ fn work_on_keys_reads_no_values() {
         check(&format!("SELECT {bucket}"));
         reads.iter().for_each(|lines| check(lines));
     }
-    for command in ["TYPE", "TTL", "STRLEN", "EXISTS"] {
+    for command in ["TYPE", "TTL", "STRLEN", "EXISTS", "DEL"] {
         check(&format!("EVAL \"for n = 0, {} do redis.call('{command}', 's' .. n) end\" 0", KEYS / 2 - 1));
     }
     check(&format!("DEL{keys}"));
     check("FLUSHDB");
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn scans_end_when_their_callers_have_left() {
+    const CALLERS: u64 = 200;
+    const KEYS_PER_WRITE: u64 = 5_000;
+    /// The scans of all callers then take many times the three seconds for which a closed connection may still want its reply.
+    const SCAN_TIME_MIN: Duration = Duration::from_millis(300);
+    let mut node = MeasuredNode::start(LIMITS);
+    let mut client = connect(&node);
+    client.request("POST /v3/kv/put", "", r#"{"key":"aw=="}"#).json(200);
+    let mut redis = Redis(BufReader::new(TcpStream::connect(&node.address).unwrap()));
+    assert_eq!(redis.request("SELECT etcd"), "+OK");
+    let mut keys = 0;
+    loop {
+        let pairs: String = (keys..keys + KEYS_PER_WRITE).map(|number| format!(" {number} v")).collect();
+        assert_eq!(redis.request(&format!("MSET{pairs}")), "+OK");
+        keys += KEYS_PER_WRITE;
+        let scan_time = |_| {
+            let began = Instant::now();
+            redis.request("KEYS *none");
+            began.elapsed()
+        };
+        if (0..2).map(scan_time).min().unwrap() > SCAN_TIME_MIN {
+            break;
+        }
+    }
+    let node_address = node.address.clone();
+    let range = json!({"key": "AA==", "range_end": "AA==", "keys_only": true, "min_mod_revision": 1 << 30}).to_string();
+    let of_etcd = format!("POST /v3/kv/range HTTP/1.1\r\nhost: drey\r\ncontent-length: {}\r\n\r\n{range}", range.len());
+    for request in ["SELECT etcd\r\nKEYS *none\r\n", &of_etcd] {
+        let pause = || std::thread::sleep(Duration::from_secs(1));
+        let (callers, cost) = node.measure(request, || {
+            let call = |_| {
+                let mut caller = TcpStream::connect(&node_address).unwrap();
+                caller.write_all(request.as_bytes()).unwrap();
+                caller
+            };
+            let callers: Vec<_> = (0..CALLERS).map(call).collect();
+            pause();
+            callers
+        });
+        assert!(cost.read_records > keys / 2, "{request:.20}: the scans have not begun");
+        drop(callers);
+        let later_records = std::iter::repeat_with(|| node.measure(request, pause).1.read_records);
+        let records: u64 = later_records.take_while(|records| *records > keys / 10).sum();
+        assert!(records < CALLERS * keys / 3, "{request:.20}: {records} records were read for {keys} keys");
+    }
 }
 
 #[test]
