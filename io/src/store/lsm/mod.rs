@@ -87,10 +87,6 @@ use super::scan_copies;
 const KEY_BYTES_MAX: usize = u16::MAX as usize;
 /// The log needs up to a block for a batch, in addition to its changes.
 const BATCH_BYTES: usize = drey_core::log::BLOCK_BYTES;
-/// While a view shares a buffer, a change copies the nodes on the way to its key. They have about this size, and
-/// this many keys.
-const COPIED_PATH_BYTES: usize = 8 << 10;
-const COPIED_KEYS: usize = 32;
 /// A get that takes longer has not found its blocks in the page cache.
 const DISK_WAIT_MIN: Duration = Duration::from_micros(60);
 /// A flush with pauses cannot keep up with a buffer that fills faster than this.
@@ -365,14 +361,12 @@ impl Store for LsmStore {
         self.written_bytes += BATCH_BYTES;
         self.batch += 1;
         self.learned.gaps.note(&writes, self.batch);
-        for (key, change) in writes.changes {
-            let bytes = key.len() + change.as_ref().map_or(0, Bytes::len);
-            self.written_bytes += bytes;
-            self.churn_bytes += (bytes + COPIED_PATH_BYTES + COPIED_KEYS * key.len()) as u64;
-            self.learned.values.change(&key, change.as_ref(), self.batch);
-            self.buffer.insert(&key, change);
+        for (key, change) in &writes.changes {
+            self.written_bytes += key.len() + change.as_ref().map_or(0, Bytes::len);
+            self.learned.values.change(key, change.as_ref(), self.batch);
             self.buffer_since.get_or_insert_with(Instant::now);
         }
+        self.churn_bytes += self.buffer.add_batch(writes.changes) as u64;
         self.tree.budget().note_use();
         if self.is_half_full() {
             self.flush.iter_mut().for_each(|flush| flush.unthrottle(self.tree.budget()));

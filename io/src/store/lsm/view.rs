@@ -129,7 +129,9 @@ impl Read for LsmView {
     }
 
     fn narrowed(&self, start: &[u8], end: &[u8]) -> Option<LsmView> {
-        let changes = || self.flushing().into_iter().chain([&self.buffer]).flat_map(|buffer| buffer.range(start, end));
+        let changes = || {
+            self.flushing().into_iter().chain([&self.buffer]).flat_map(|buffer| buffer.range(start, Some(end), false))
+        };
         // The parts of a very large value lie outside of the range.
         let has_parts = |(_, change): (&[u8], &Option<Bytes>)| change.as_deref().is_some_and(is_stub);
         if changes().nth(NARROWED_CHANGES_MAX).is_some() || changes().any(has_parts) {
