@@ -197,6 +197,7 @@ impl Drop for Entries {
         let Some(view) = self.view else { return };
         let end = Operation::Read(self.group, ReadMode::Local, ReadOp::ScanEnd { view });
         let shard = shard_of(self.group, self.node.shared.shards);
-        drop(self.node.send_call(crate::ClientId::default(), shard, end, whole_ms(self.node.timeout()), reply().0));
+        let nobody = crate::shard::waiting::Caller::new(crate::ClientId::default(), reply().0);
+        drop(self.node.send_call(shard, end, whole_ms(self.node.timeout()), nobody));
     }
 }

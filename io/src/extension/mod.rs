@@ -24,10 +24,12 @@ use crate::calls::wrong_reply;
 use crate::node::handle::{NodeHandle, unanswered};
 use crate::node::quorum_error;
 use crate::node::shared::Shared;
+use crate::read_pool::ClientId;
 use crate::shard::handle::ShardHandle;
 use crate::shard::mail::Mail;
 use crate::shard::published::Latest;
 use crate::shard::rounds::WaitingRound;
+use crate::shard::waiting::Caller;
 use crate::threads::mailbox::{self, reply};
 use questions::Request;
 
@@ -80,9 +82,11 @@ impl NodeHandle {
     async fn execute_from(&self, own: Option<&ShardHandle>, task: Task, timeout_ms: u64) -> Result<Bytes, Error> {
         let group = group_of(&task.bucket, self.groups());
         let (shard, (sender, answer)) = (shard_of(group, self.shared.shards), reply());
-        match own.filter(|own| own.shard == shard) {
-            Some(own) => own.accept_task(task, timeout_ms, sender),
-            None => self.send_mail(shard, Mail::Task(task, timeout_ms, sender))?,
+        let caller = Caller::new(ClientId::default(), sender);
+        match own {
+            Some(own) if own.shard == shard => own.accept_task(task, timeout_ms, caller),
+            _ => self
+                .send_mail(shard, Mail::Task(task, timeout_ms, Caller { shard: own.map(|own| own.shard), ..caller }))?,
         }
         match answer.await.unwrap_or_else(|_| Err(unanswered(true))) {
             Ok(Reply::Task(reply)) => Ok(reply),

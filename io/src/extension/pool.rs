@@ -23,8 +23,7 @@ const IDLE_MAX: Duration = Duration::from_secs(30);
 const START_RETRY: Duration = Duration::from_millis(100);
 
 thread_local! {
-    /// A task can also run on an executor, which must keep its priority.
-    static IS_OF_POOL: Cell<bool> = const { Cell::new(false) };
+    static KEEPS_PRIORITY: Cell<bool> = const { Cell::new(false) };
     static HAS_LOW_PRIORITY: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -33,12 +32,17 @@ thread_local! {
 pub fn lower_task_priority() {
     // Elsewhere, a priority belongs to the whole process.
     if cfg!(target_os = "linux")
-        && IS_OF_POOL.get()
+        && !KEEPS_PRIORITY.get()
         && !HAS_LOW_PRIORITY.replace(true)
         && let Err(error) = rustix::process::nice(10)
     {
         tracing::debug!(%error, "a slow task keeps its priority");
     }
+}
+
+/// Exempts this thread from [`lower_task_priority`]. An executor that runs a task must keep its priority.
+pub(super) fn keep_priority() {
+    KEEPS_PRIORITY.set(true);
 }
 
 pub(crate) struct TaskPool {
@@ -232,7 +236,6 @@ impl TaskPool {
     }
 
     fn work(&self) {
-        IS_OF_POOL.set(true);
         let mut state = self.state();
         while !HAS_LOW_PRIORITY.get() {
             let woken =

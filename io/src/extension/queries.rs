@@ -51,6 +51,7 @@ impl ShardHandle {
     }
 
     fn try_query(&self, verdict: &Verdict, task: &Task) -> Way {
+        super::pool::keep_priority();
         match verdict {
             Verdict::Read(view) => match without_panic(|| view.query(task, &mut interpreter(&self.node.shared))) {
                 Ok(Some(answer)) => Way::Answered(answer),

@@ -299,7 +299,8 @@ impl Drop for PausedWrites<'_> {
 /// Resumes the writes of all shards. The next invitation is accepted only after that, because this
 /// message would otherwise end its pause.
 fn resume_writes(node: &NodeHandle) {
-    let mail = || Mail::Call(crate::ClientId::default(), Operation::PauseWrites(false), CALL_TIMEOUT_MS, reply().0);
+    let nobody = || crate::shard::waiting::Caller::new(crate::ClientId::default(), reply().0);
+    let mail = move || Mail::Call(Operation::PauseWrites(false), CALL_TIMEOUT_MS, nobody());
     let is_full = |mailbox: &&Sender<Mail>| matches!(mailbox.send(mail()), Err(SendError::Full(_)));
     let full: Vec<Sender<Mail>> = node.mailboxes.iter().filter(is_full).cloned().collect();
     let is_done = full.is_empty();

@@ -19,8 +19,9 @@ use crate::metrics::activity::ActivityStep;
 use crate::read_pool::ClientId;
 use crate::settings::LiveSettings;
 use crate::shard::mail::Mail;
+use crate::shard::waiting::Caller;
 use crate::status::NodeStatus;
-use crate::threads::mailbox::{ReplySender, SendError, Sender, reply};
+use crate::threads::mailbox::{SendError, Sender, reply};
 
 const STATUS_TIMEOUT_MS: u64 = 5_000;
 
@@ -139,7 +140,7 @@ impl NodeHandle {
     ) -> Result<Reply, Error> {
         let (sender, answer) = reply();
         let is_write = matches!(operation, Operation::Write(_));
-        self.send_call(ClientId::default(), shard, operation, timeout_ms, sender)?;
+        self.send_call(shard, operation, timeout_ms, Caller::new(ClientId::default(), sender))?;
         // The shard has ended. It may have answered before, and otherwise never will.
         if self.mailboxes.get(shard.0 as usize).is_some_and(Sender::is_closed) {
             return poll_once(answer).await.and_then(Result::ok).unwrap_or_else(|| Err(unanswered(is_write)));
@@ -147,16 +148,15 @@ impl NodeHandle {
         answer.await.unwrap_or_else(|_| Err(unanswered(is_write)))
     }
 
-    /// Sends an operation to a shard. The reply goes to `sender`.
+    /// Sends an operation to a shard.
     pub(crate) fn send_call(
         &self,
-        client: ClientId,
         shard: ShardId,
         operation: Operation,
         timeout_ms: u64,
-        sender: ReplySender<Result<Reply, Error>>,
+        caller: Caller,
     ) -> Result<(), Error> {
-        self.send_mail(shard, Mail::Call(client, operation, timeout_ms, sender))
+        self.send_mail(shard, Mail::Call(operation, timeout_ms, caller))
     }
 
     /// Sends a request to a shard, unless its mailbox is full.

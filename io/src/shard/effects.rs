@@ -160,6 +160,7 @@ impl ShardEffects {
     pub(crate) fn flush(&mut self) {
         self.links.values().for_each(|link| link.flush(&self.handle.node.shared));
         self.storage.flush(self.now_ms, &self.handle);
+        self.handle.flush_replies();
     }
 
     /// Passes a new list of members to all shards.

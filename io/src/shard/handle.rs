@@ -17,8 +17,9 @@ use drey_core::wire::Notice;
 use drey_core::{Error, GroupId, Inbox, NodeId, RequestId, ShardId};
 
 use super::read_batches::LocalReads;
+use super::replies::Replies;
 use super::storage_jobs::Stored;
-use super::waiting::Waiting;
+use super::waiting::{Caller, Waiting};
 use crate::auth::access::AccessRules;
 use crate::extension::questions;
 use crate::metrics::{ExecutorMetrics, Measured, RoundTrips};
@@ -28,7 +29,7 @@ use crate::node::readiness::Readiness;
 use crate::read_pool::ClientId;
 use crate::runtime;
 use crate::status::NodeStatus;
-use crate::threads::mailbox::{self, ReplySender, reply};
+use crate::threads::mailbox::{self, reply};
 use crate::threads::notify::Notify;
 
 /// One executor's access to the node.
@@ -49,6 +50,7 @@ pub struct ShardHandle {
     pub(super) local_reads: LocalReads,
     own: Weak<ShardHandle>,
     waiting: RefCell<Waiting>,
+    replies: RefCell<Replies>,
     next_request: Cell<u64>,
     access: RefCell<Option<Rc<AccessRules>>>,
 }
@@ -70,6 +72,7 @@ impl ShardHandle {
             visits: RefCell::default(),
             incoming_links: RefCell::default(),
             waiting: RefCell::default(),
+            replies: RefCell::default(),
             next_request: Cell::new(0),
             access: RefCell::default(),
         })
@@ -200,9 +203,12 @@ impl ShardHandle {
     pub(super) fn send(&self, client: ClientId, shard: ShardId, operation: Operation, timeout_ms: u64) -> Asked {
         let (sender, answer) = reply();
         let is_write = matches!(operation, Operation::Write(_));
+        let caller = Caller::new(client, sender);
         if shard == self.shard {
-            self.accept(client, operation, timeout_ms, sender);
-        } else if let Err(error) = self.node.send_call(client, shard, operation, timeout_ms, sender) {
+            self.accept(operation, timeout_ms, caller);
+        } else if let Err(error) =
+            self.node.send_call(shard, operation, timeout_ms, Caller { shard: Some(self.shard), ..caller })
+        {
             let (sender, answer) = reply();
             drop(sender.send(Err(error)));
             return Asked { answer, is_write };
@@ -216,13 +222,7 @@ impl ShardHandle {
     }
 
     /// Adds a request of a client to this shard's next turn.
-    pub(crate) fn accept(
-        &self,
-        client: ClientId,
-        operation: Operation,
-        timeout_ms: u64,
-        sender: ReplySender<Result<Reply, Error>>,
-    ) {
+    pub(crate) fn accept(&self, operation: Operation, timeout_ms: u64, caller: Caller) {
         let has_served = &self.node.shared.has_served;
         // A node asks for these itself.
         let is_own =
@@ -230,17 +230,15 @@ impl ShardHandle {
         if !has_served.load(Ordering::Relaxed) && !is_own() {
             has_served.store(true, Ordering::Relaxed);
         }
-        self.enqueue(client, timeout_ms, sender, |inbox, id, deadline_ms| {
+        self.enqueue(timeout_ms, caller, |inbox, id, deadline_ms| {
             inbox.add_request(id, Request { deadline_ms, operation })
         });
     }
 
     /// Adds a task to this shard's next turn.
-    pub(crate) fn accept_task(&self, task: Task, timeout_ms: u64, sender: ReplySender<Result<Reply, Error>>) {
+    pub(crate) fn accept_task(&self, task: Task, timeout_ms: u64, caller: Caller) {
         self.node.shared.has_served.store(true, Ordering::Relaxed);
-        self.enqueue(ClientId::default(), timeout_ms, sender, |inbox, id, deadline_ms| {
-            inbox.task(id, deadline_ms, task)
-        });
+        self.enqueue(timeout_ms, caller, |inbox, id, deadline_ms| inbox.task(id, deadline_ms, task));
     }
 
     /// Starts a linearizable read of one of this shard's groups. It does not count as a request of a client.
@@ -252,7 +250,7 @@ impl ShardHandle {
     ) -> mailbox::Reply<Result<Reply, Error>> {
         let operation = Operation::Read(group, ReadMode::Linearizable, op);
         let (sender, answer) = reply();
-        self.enqueue(ClientId::default(), timeout_ms, sender, |inbox, id, deadline_ms| {
+        self.enqueue(timeout_ms, Caller::new(ClientId::default(), sender), |inbox, id, deadline_ms| {
             inbox.add_request(id, Request { deadline_ms, operation })
         });
         answer
@@ -260,31 +258,35 @@ impl ShardHandle {
 
     fn enqueue(
         &self,
-        client: ClientId,
         timeout_ms: u64,
-        sender: ReplySender<Result<Reply, Error>>,
+        caller: Caller,
         add: impl FnOnce(&mut Inbox, RequestId, u64) -> Result<(), Error>,
     ) {
         let id = RequestId(self.next_request.get());
         self.next_request.set(id.0 + 1);
         match add(&mut self.inbox.borrow_mut(), id, runtime::now().mono_ms.saturating_add(timeout_ms)) {
             Ok(()) => {
-                self.waiting.borrow_mut().insert(id, client, sender);
+                self.waiting.borrow_mut().insert(id, caller);
                 self.arrived.notify();
             }
             // The caller may no longer wait.
             Err(error) => {
                 self.node.shared.inbox_refused.fetch_add(1, Ordering::Relaxed);
-                drop(sender.send(Err(error)));
+                drop(caller.sender.send(Err(error)));
             }
         }
     }
 
+    /// Answers a request. A caller on another shard gets the reply at the end of the turn.
     pub(crate) fn answer(&self, id: RequestId, answer: Result<Reply, Error>) {
-        if let Some(sender) = self.waiting.borrow_mut().remove(id) {
-            // The caller may no longer wait.
-            let _ = sender.send(answer);
+        if let Some(caller) = self.waiting.borrow_mut().remove(id) {
+            self.replies.borrow_mut().add(caller, answer);
         }
+    }
+
+    /// Sends the replies of this turn to the other shards.
+    pub(super) fn flush_replies(&self) {
+        self.replies.borrow_mut().flush(&self.node.mailboxes);
     }
 
     /// See [`Waiting::note_slow_read`].

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use drey_core::config::LiveSettings;
 use drey_core::executor::{FinishedRound, Task};
-use drey_core::internal::{Envelope, Operation, Reply, SpoolDone};
+use drey_core::internal::{Envelope, Operation, SpoolDone};
 use drey_core::system::Members;
 use drey_core::wire::Notice;
-use drey_core::{DiskSpace, Error, NodeId, Shard};
+use drey_core::{DiskSpace, NodeId, Shard};
 
+use super::replies::ReplyBatch;
 use super::storage_jobs::Stored;
+use super::waiting::Caller;
 use crate::extension::questions;
 use crate::net::listener::Connection;
-use crate::read_pool::ClientId;
-use crate::threads::mailbox::ReplySender;
 
 /// The capacity of an executor's mailbox. When it is full, requests are refused; completed jobs and
 /// messages of peers wait.
@@ -26,13 +26,15 @@ pub(crate) enum Mail {
     /// A new connection.
     Connection(Connection),
     /// A request from another executor or another runtime, with its time limit in milliseconds.
-    Call(ClientId, Operation, u64, ReplySender<Result<Reply, Error>>),
+    Call(Operation, u64, Caller),
+    /// Replies from another shard for callers on this executor.
+    Replies(ReplyBatch),
     /// Messages from a peer for replicas of this shard, which another shard received.
     Peer(NodeId, Vec<Envelope>),
     /// The same for notices.
     Notices(NodeId, Vec<Notice>),
     /// A task, like a [`Mail::Call`].
-    Task(Task, u64, ReplySender<Result<Reply, Error>>),
+    Task(Task, u64, Caller),
     /// The result of a round of tasks.
     Round(Box<FinishedRound>),
     /// A question to the other members.

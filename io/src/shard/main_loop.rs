@@ -12,8 +12,8 @@ use drey_core::{Inbox, Shard, Tick};
 
 use super::effects::ShardEffects;
 use super::handle::ShardHandle;
-use super::incoming;
 use super::mail::Mail;
+use super::{incoming, replies};
 use crate::config::ConnectionHandler;
 use crate::error::EndError;
 use crate::node::shared::StopReason;
@@ -148,12 +148,13 @@ pub(crate) async fn take_mail(
             Mail::Connection(connection) => {
                 runtime::spawn(incoming::serve(Rc::clone(&handle), connection, on_connection.clone()));
             }
-            Mail::Call(client, operation, timeout_ms, sender) => handle.accept(client, operation, timeout_ms, sender),
+            Mail::Call(operation, timeout_ms, caller) => handle.accept(operation, timeout_ms, caller),
+            Mail::Replies(mut batch) => replies::deliver(&mut batch),
             Mail::Peer(from, envelopes) => {
                 envelopes.into_iter().for_each(|envelope| handle.receive(from, envelope));
             }
             Mail::Notices(from, notices) => notices.into_iter().for_each(|notice| handle.receive_notice(from, notice)),
-            Mail::Task(task, timeout_ms, sender) => handle.accept_task(task, timeout_ms, sender),
+            Mail::Task(task, timeout_ms, caller) => handle.accept_task(task, timeout_ms, caller),
             Mail::Round(round) => {
                 handle.inbox.borrow_mut().round_finished(*round);
                 handle.arrived.notify();

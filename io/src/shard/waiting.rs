@@ -5,7 +5,7 @@
 //! slow them down while the machine is idle.
 
 use drey_core::internal::Reply;
-use drey_core::{Error, RequestId};
+use drey_core::{Error, RequestId, ShardId};
 use rustc_hash::FxHashMap;
 
 use crate::read_pool::ClientId;
@@ -16,10 +16,23 @@ const SLOW_ONE_IN: u8 = 32;
 /// Clients whose numbers differ by a multiple of this count as one.
 const CLIENTS: usize = 4_096;
 
-type Sender = ReplySender<Result<Reply, Error>>;
+/// A caller that waits for the reply to a request.
+pub(crate) struct Caller {
+    pub client: ClientId,
+    pub sender: ReplySender<Result<Reply, Error>>,
+    /// The shard on whose executor it waits, if that is not the shard of its request.
+    pub shard: Option<ShardId>,
+}
+
+impl Caller {
+    /// Returns a caller that the shard of its request wakes itself.
+    pub(crate) fn new(client: ClientId, sender: ReplySender<Result<Reply, Error>>) -> Caller {
+        Caller { client, sender, shard: None }
+    }
+}
 
 pub(super) struct Waiting {
-    callers: FxHashMap<RequestId, (ClientId, Sender)>,
+    callers: FxHashMap<RequestId, Caller>,
     /// For each client: after how many more replies it is a bystander.
     replies_left: Box<[u8; CLIENTS]>,
     has_bystander: bool,
@@ -32,22 +45,22 @@ impl Default for Waiting {
 }
 
 impl Waiting {
-    pub(super) fn insert(&mut self, id: RequestId, client: ClientId, sender: Sender) {
-        self.callers.insert(id, (client, sender));
+    pub(super) fn insert(&mut self, id: RequestId, caller: Caller) {
+        self.callers.insert(id, caller);
     }
 
     /// Takes the caller of a request that is answered.
-    pub(super) fn remove(&mut self, id: RequestId) -> Option<Sender> {
-        let (client, sender) = self.callers.remove(&id)?;
-        if client != ClientId::BATCH {
-            self.note_reply(client);
+    pub(super) fn remove(&mut self, id: RequestId) -> Option<Caller> {
+        let caller = self.callers.remove(&id)?;
+        if caller.client != ClientId::BATCH {
+            self.note_reply(caller.client);
         }
-        Some(sender)
+        Some(caller)
     }
 
     /// Notes that a request needs the pool, and returns its client.
     pub(super) fn note_slow_read(&mut self, id: RequestId) -> ClientId {
-        let client = self.callers.get(&id).map(|(client, _)| *client).unwrap_or_default();
+        let client = self.callers.get(&id).map(|caller| caller.client).unwrap_or_default();
         self.note_use_of_pool(client);
         client
     }
@@ -71,7 +84,7 @@ impl Waiting {
 
     /// Returns whether a request is of this node, and its caller still waits.
     pub(super) fn is_awaited(&self, id: RequestId) -> bool {
-        self.callers.get(&id).is_some_and(|(_, sender)| !sender.is_abandoned())
+        self.callers.get(&id).is_some_and(|caller| !caller.sender.is_abandoned())
     }
 
     /// Returns whether a bystander has got a reply since the last call.
@@ -91,7 +104,7 @@ mod tests {
 
     /// Returns whether the pool is to give way after a request.
     fn gives_way(waiting: &mut Waiting, client: u64, is_slow: bool) -> bool {
-        waiting.insert(RequestId(1), ClientId::new(client), reply().0);
+        waiting.insert(RequestId(1), Caller::new(ClientId::new(client), reply().0));
         if is_slow {
             assert_eq!(waiting.note_slow_read(RequestId(1)), ClientId::new(client));
         }
