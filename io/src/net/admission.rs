@@ -25,6 +25,8 @@ use drey_core::internal::sorted::SortedMap;
 use drey_core::operation::LimitStatus;
 use socket2::SockRef;
 
+use super::placement::Placement;
+
 /// The class of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
@@ -120,8 +122,7 @@ pub struct Admissions {
     limits: ConnectionLimits,
     open: [AtomicUsize; 3],
     refused: [AtomicU64; 3],
-    /// Open connections of each executor.
-    by_executor: Vec<AtomicUsize>,
+    pub(crate) placement: Placement,
     /// The unidentified connections, the oldest first.
     silent: Mutex<SortedMap<u64, Silent>>,
     /// The number of the next connection, in the order of arrival.
@@ -129,14 +130,14 @@ pub struct Admissions {
 }
 
 impl Admissions {
-    /// Creates the admissions of a node without connections. New ones are spread evenly over the
+    /// Creates the admissions of a node without connections. New ones are spread over the
     /// executors.
     pub fn new(limits: ConnectionLimits, executors: usize) -> Arc<Admissions> {
         Arc::new(Admissions {
             limits,
             open: Default::default(),
             refused: Default::default(),
-            by_executor: (0..executors.max(1)).map(|_| AtomicUsize::new(0)).collect(),
+            placement: Placement::new(executors),
             silent: Mutex::default(),
             next: AtomicU64::new(0),
         })
@@ -173,7 +174,7 @@ impl Admissions {
 
     /// Returns the number of open connections of all classes.
     pub fn open_in_all(&self) -> usize {
-        self.by_executor.iter().map(|open| open.load(Ordering::Relaxed)).sum()
+        self.placement.connections()
     }
 
     /// Returns how many connections of a class were refused or closed because there were too many.
@@ -181,16 +182,15 @@ impl Admissions {
         self.refused[class as usize].load(Ordering::Relaxed)
     }
 
-    /// Admits a connection that was just accepted, and assigns it to the executor with the fewest
-    /// connections. Blocks while there are too many unidentified connections.
+    /// Admits a connection that was just accepted, and assigns it to an executor.
+    /// Blocks while there are too many unidentified connections.
     pub(crate) fn arrive(self: &Arc<Admissions>, socket: &TcpStream, peer: SocketAddr) -> io::Result<Admission> {
         let handle = socket.try_clone()?;
         self.make_room();
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let spared_at = self.has_only_last_places().then(Instant::now);
         self.silent().insert(number, Silent { socket: handle, spared_at, is_deferred: false });
-        let executor = self.least_loaded(number);
-        self.by_executor[executor].fetch_add(1, Ordering::Relaxed);
+        let executor = self.placement.place(number);
         self.open[ConnectionClass::Unidentified as usize].fetch_add(1, Ordering::Relaxed);
         let class = AtomicU8::new(ConnectionClass::Unidentified as u8);
         Ok(Admission(Arc::new(Slot { admissions: Arc::clone(self), number: number.into(), executor, peer, class })))
@@ -238,14 +238,6 @@ impl Admissions {
         // closed already.
         let _ = closed.shutdown(Shutdown::Both);
         true
-    }
-
-    /// Returns the executor with the fewest connections. Executors with equal numbers take turns.
-    fn least_loaded(&self, number: u64) -> usize {
-        let count = self.by_executor.len();
-        let first = usize::try_from(number % count as u64).unwrap_or_default();
-        let in_turn = (first..count).chain(0..first);
-        in_turn.min_by_key(|&executor| self.by_executor[executor].load(Ordering::Relaxed)).unwrap_or_default()
     }
 
     /// Returns the limits and their use for the status of the node.
@@ -355,7 +347,7 @@ impl Slot {
 impl Drop for Slot {
     fn drop(&mut self) {
         self.leave(self.class());
-        self.admissions.by_executor[self.executor].fetch_sub(1, Ordering::Relaxed);
+        self.admissions.placement.release(self.executor);
     }
 }
 

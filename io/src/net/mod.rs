@@ -6,5 +6,6 @@ pub mod coalesce;
 pub mod hyper_io;
 pub mod listener;
 pub mod open_files;
+pub(crate) mod placement;
 pub mod resolve;
 pub(crate) mod stream;

@@ -281,6 +281,7 @@ impl ShardHandle {
     pub(crate) fn answer(&self, id: RequestId, answer: Result<Reply, Error>) {
         if let Some(caller) = self.waiting.borrow_mut().remove(id) {
             self.replies.borrow_mut().add(caller, answer);
+            self.node.shared.admissions.placement.count_requests(self.shard.0 as usize, 1);
         }
     }
 
