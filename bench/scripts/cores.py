@@ -36,6 +36,8 @@ SHARDS = 8
 CONNECTIONS = 64
 DEPTH = 64
 VALUE = "x" * 256
+# A hash does not rewrite a page whose field gets the value that it has.
+CHANGING_VALUE = "__rand_int__".ljust(256, "x")
 # Each row has the peer, and options of the load generator or a Redis command. Reads come first, so that no compaction
 # adds to them.
 ROWS = {
@@ -46,7 +48,8 @@ ROWS = {
     "puts": ("etcd", "--puts 100"),
     "puts, etcd's API": ("etcd", "--puts 100"),
     "`SET`": ("Valkey", f"SET key:__rand_int__ {VALUE}"),
-    "`HSET`": ("Valkey", f"HSET hash __rand_int__ {VALUE}"),
+    "`HSET`": ("Valkey", f"HSET hash __rand_int__ {CHANGING_VALUE}"),
+    "`HSET`, unchanged values": ("Valkey", f"HSET hash __rand_int__ {VALUE}"),
 }
 # So many random keys leave few of them out.
 FILLING_CALLS = 5 * KEYS

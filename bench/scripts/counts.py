@@ -29,6 +29,7 @@ from speed import run, summary_of
 
 KEYS = 1_000
 REQUESTS = 500
+PIPELINED_REQUESTS_MAX = 8_000
 # A flush of earlier writes adds about 13,000 instructions to each request of a run. It might span two runs.
 RUNS = 4
 IDLE_S = 2
@@ -54,6 +55,8 @@ ROWS = {
 }
 
 Counter = Callable[[Node], list[int]]
+# A command or options, and the depth of the pipeline.
+Load = tuple[str, int]
 
 
 def disable_auxv_call() -> None:
@@ -72,17 +75,17 @@ def disable_auxv_call() -> None:
 
 
 @contextlib.contextmanager
-def running(program: pathlib.Path, under_callgrind: bool) -> Iterator[Node]:
+def running(program: pathlib.Path, callgrind_options: list[str] | None, shards: int = 1) -> Iterator[Node]:
+    """Without `callgrind_options`, the node runs at full speed."""
     with processes.new_directory("counts", None) as directory:
         # Valgrind cannot follow io_uring.
-        (node,) = processes.drey_nodes(directory, 1, ["--runtime", "epoll", "--shards", "1", "--groups", "1"])
+        (node,) = processes.drey_nodes(directory, 1, ["--runtime", "epoll", "--shards", str(shards), "--groups", "1"])
         callgrind = ["valgrind", "--tool=callgrind", "--collect-systime=yes", "--compress-strings=no"]
         callgrind.append(f"--callgrind-out-file={directory}/out")
-        node.command[:1] = [*callgrind, program] if under_callgrind else [program]
+        node.command[:1] = [program] if callgrind_options is None else [*callgrind, *callgrind_options, program]
         node.start()
         try:
             processes.wait_until(lambda: " ready on " in node.log.read_text(), 60, "the start")
-            run(*hot_key.tool("cli", node), "SCRIPT", "LOAD", hot_key.SMALL)
             yield node
         finally:
             node.kill()
@@ -118,18 +121,23 @@ def wake_ups(node: Node) -> list[int]:
     return [sum(node.field(f"task/{thread.name}/status", "voluntary_ctxt_switches") for thread in threads)]
 
 
-def send(node: Node, bench: pathlib.Path, row: str, seed: int) -> None:
-    words, depth, _ = ROWS[row]
+def requests_of(load: Load) -> int:
+    _, depth = load
+    return min(REQUESTS, PIPELINED_REQUESTS_MAX // depth) * depth
+
+
+def send(node: Node, bench: pathlib.Path, load: Load, seed: int) -> None:
+    words, depth = load
     if words.startswith("--"):
         # Few keys are all in the cache after the first requests.
         options = f"--server {node.address} --clients 1 --key-count 50 --operations {REQUESTS} --seed {seed} {words}"
         summary_of(run(bench, "load", *options.split()))
     else:
-        options = f"-c 1 -n {REQUESTS * depth} -P {depth} -r {KEYS} --seed {seed} --csv -- {words}"
+        options = f"-c 1 -n {requests_of(load)} -P {depth} -r {KEYS} --seed {seed} --csv -- {words}"
         run(*hot_key.tool("benchmark", node), *options.split())
 
 
-def count_rows(node: Node, bench: pathlib.Path, counter: Counter) -> dict[str, list[float]]:
+def count_rows(node: Node, bench: pathlib.Path, counter: Counter, loads: dict[str, Load]) -> dict[str, list[float]]:
     def during(work: Callable[[], None]) -> tuple[list[int], float]:
         before = counter(node)
         began = time.monotonic()
@@ -137,14 +145,15 @@ def count_rows(node: Node, bench: pathlib.Path, counter: Counter) -> dict[str, l
         took_s = time.monotonic() - began
         return [now - former for now, former in zip(counter(node), before, strict=True)], took_s
 
+    run(*hot_key.tool("cli", node), "SCRIPT", "LOAD", hot_key.SMALL)
     measured = {}
-    for row in ROWS:
-        send(node, bench, row, 0)
+    for row, load in loads.items():
+        send(node, bench, load, 0)
         # Periodic work, such as a flush, only adds to a run.
-        measured[row] = min(during(partial(send, node, bench, row, seed)) for seed in range(1, RUNS + 1))
+        measured[row] = min(during(partial(send, node, bench, load, seed)) for seed in range(1, RUNS + 1))
     idle, idle_s = min(during(partial(time.sleep, IDLE_S)) for _ in range(2))
     return {
-        row: [(busy - calm * took_s / idle_s) / REQUESTS / ROWS[row][1] for busy, calm in zip(sums, idle, strict=True)]
+        row: [(busy - calm * took_s / idle_s) / requests_of(loads[row]) for busy, calm in zip(sums, idle, strict=True)]
         for row, (sums, took_s) in measured.items()
     }
 
@@ -156,12 +165,13 @@ def main() -> None:
     parser.add_argument("--check", action="store_true")
     options = parser.parse_args()
     disable_auxv_call()
+    loads = {row: (words, depth) for row, (words, depth, _) in ROWS.items()}
     exceeded = []
     for program in options.programs:
-        with running(program, under_callgrind=True) as node:
-            counts = count_rows(node, options.bench, Callgrind())
-        with running(program, under_callgrind=False) as node:
-            woken = count_rows(node, options.bench, wake_ups)
+        with running(program, callgrind_options=[]) as node:
+            counts = count_rows(node, options.bench, Callgrind(), loads)
+        with running(program, callgrind_options=None) as node:
+            woken = count_rows(node, options.bench, wake_ups, loads)
         print(f"\n| {program} | instructions | allocations | system calls | wake-ups |\n| --- |{' ---: |' * 4}")
         for row, (instructions, allocations, system_calls) in counts.items():
             print(f"| {row} | {instructions:,.0f} | {allocations:.1f} | {system_calls:.1f} | {woken[row][0]:.1f} |")

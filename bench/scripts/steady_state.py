@@ -5,7 +5,7 @@ usage: bench/scripts/steady_state.py [--directory DIR] [--rounds 5] [--seconds 3
 
 sections (without any: the first two):
   large    one node with 250,000 keys of 4 KiB, beside etcd; each round fills a new store
-  small    three nodes with 100,000 keys of 256 B, beside etcd
+  small    three nodes with 100,000 keys of 256 B, beside etcd and an optional --release
   growth   overwrites of 4 KiB in a store of 10 GiB, beside one of 1 GiB
   restore  a continuous backup and an archive of 2 GB go into a new node; needs --before
 
@@ -121,10 +121,10 @@ class SteadyState(Benchmark):
         figures = {row: summary["ops_per_second"], f"{row}: µs of CPU for each": summary["cpu_us"]}
         return figures | ({f"{row}: bytes written for each": summary["bytes"]} if "puts" in summary else {})
 
-    def compare_all(self, first: Callable[[], Figures], second: Callable[[], Figures]) -> None:
-        pairs = self.alternate(first, second)
-        for row in pairs[0][0]:
-            speed.print_row(row, [(one[row], other[row]) for one, other in pairs])
+    def compare_all(self, *measures: Callable[[], Figures]) -> None:
+        rounds = self.alternate(*measures)
+        for row in rounds[0][0]:
+            speed.print_row(row, [[figures[row] for figures in results] for results in rounds])
 
     def large(self) -> None:
         def measure(name: str) -> Figures:
@@ -148,10 +148,15 @@ class SteadyState(Benchmark):
         self.compare_all(partial(measure, self.peer()), partial(measure, "drey"))
 
     def small(self) -> None:
-        with self.clusters("etcd") as systems:
+        with self.clusters("etcd") as pair, contextlib.ExitStack() as cleanup:
+            systems = list(pair)
+            if self.options.release:
+                systems.append(release := cleanup.enter_context(self.running("release", 3)))
+                release.target = "etcd"
+                self.fill(release, f"--key-count {KEYS}")
             for system in systems:
                 wait_until_idle(system)
-            table("three nodes, 100,000 keys of 256 B", self.peer(), "drey")
+            table("three nodes, 100,000 keys of 256 B", *(system.name for system in systems))
             for row in ("puts, 64 clients", "puts, 1,000 clients", "ranges of 100 keys, 16 clients"):
                 words = f"--key-count {KEYS} --connections 16 --to leader {ROWS[row]}"
                 self.compare_all(*(partial(self.figures, system, row, words) for system in systems))
