@@ -11,16 +11,20 @@ from service import CHANNEL_OPTIONS, Service, grpc
 class Credentials:
     """The certificate authority that a client trusts, and the client's token."""
 
-    def __init__(self, ca_file, token):
+    def __init__(self, ca_file, token, key_and_certificate=()):
         self.ca_file = ca_file
         self.token = token
         self.tls = ssl.create_default_context(cafile=ca_file)
+        self.key_and_certificate = [file.read_bytes() for file in key_and_certificate]
+        if key_and_certificate:
+            self.tls.load_cert_chain(*reversed(key_and_certificate))
         self.opener = urllib.request.build_opener(
             urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=self.tls))
 
     def service(self, address):
         credentials = grpc.composite_channel_credentials(
-            grpc.ssl_channel_credentials(self.ca_file.read_bytes()), grpc.access_token_call_credentials(self.token))
+            grpc.ssl_channel_credentials(self.ca_file.read_bytes(), *self.key_and_certificate),
+            grpc.access_token_call_credentials(self.token))
         options = [*CHANNEL_OPTIONS, ("grpc.max_receive_message_length", -1)]
         # This option also limits the time of a handshake, which takes longer with TLS.
         options = {**dict(options), "grpc.min_reconnect_backoff_ms": 2000}

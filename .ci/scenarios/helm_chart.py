@@ -19,6 +19,7 @@ from helm_day_two import test_apply, test_one_replica, test_slow_copy, test_upgr
 from helm_platform import test_platform, test_spreading
 from helm_recovery import check_refusal, test_bare_manifest, test_recovery
 from helm_release import CHART, CLAIMS, STATEFUL_SET, Release, output_of, pod_names, run
+from helm_standby import test_standby
 from kubelet_pod import Pod, claim_directory
 from kubernetes_plane import CORE, until
 
@@ -38,6 +39,9 @@ BAD_VALUES = [
     ("settings.join=a:1", "settings.join is not allowed"),
     ("settings.log-levle=debug", "settings.log-levle is not a setting"),
     ("replicas=0", "/replicas"),
+    ("region.join={a:1}", "region.join needs region.name"),
+    ("region.join={a:1},region.name=b,clusterSecret.existingSecret=s", "call this release drey-b"),
+    ("region.advertise=a:1", "needs $(DREY_NAME)"),
     ("image.digest=latest", "/image/digest"),
     ("ipv6=false,service.ipFamilies={IPv6}", "needs ipv6=true"),
     ("extraEnv[0].name=DREY_INITIAL_MEMBERS", "must not have DREY_INITIAL_MEMBERS"),
@@ -305,7 +309,8 @@ def test_options(release: Release) -> None:
 
 PARTS = {"values": test_values, "scaling": test_scaling, "options": test_options, "spreading": test_spreading,
          "platform": test_platform, "upgrade": test_upgrade, "apply": test_apply, "slow-copy": test_slow_copy,
-         "recovery": test_recovery, "bare-manifest": test_bare_manifest, "one-replica": test_one_replica}
+         "recovery": test_recovery, "bare-manifest": test_bare_manifest, "one-replica": test_one_replica,
+         "standby": test_standby}
 
 
 def script(cleanup: ExitStack, directory: Path) -> None:

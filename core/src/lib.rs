@@ -159,6 +159,12 @@ pub mod internal {
         pub use crate::system::access::*;
     }
 
+    /// Regions, promotions and fences.
+    pub mod regions {
+        pub use crate::system::regions::{ForcedPromotion, RegionChange, Regions, check_region};
+        pub use crate::wire::fence::{Fence, FenceVerdict};
+    }
+
     /// What a write does with keys.
     pub mod key_uses {
         pub use crate::operation::key_uses::*;

@@ -126,6 +126,12 @@ mutations! {
     UnsteadyLeaderStays = 174, "followers wait a whole election timeout for a leader whose links keep failing";
     LinksNotRelayed = 175, "a node that cannot connect to a peer asks no other member to relay the link";
     ReadJoinsAskedBatch = 176, "a read is served from a view that was requested before the read arrived";
+    LeaderNeedsStandby = 177, "a leader steps down while a standby member is silent, as if it counted for the quorum";
+    NobodyIsDemoted = 178, "the leader of a promoted region lets the voters of the former one stay";
+    LagIgnoresAnswers = 179, "a standby counts a request for a read index as reached, although it has no answer";
+    QuorumIgnoresFence = 180, "a node that still has a quorum goes on after it has heard of a forced promotion";
+    StandbyNeedsNoQuorum = 181, "a member without a vote counts as in touch with its group, even while it is cut off";
+    PromotionKeepsVersions = 182, "after a forced promotion, versions continue from those of the standby";
 }
 
 impl ExtraMutation {

@@ -177,6 +177,12 @@
 # Datacenter of Consul's API; calls for any other are refused
 #consul-datacenter: "dc1"
 
+# Region of this node; after `drey promote`, only the members of that region vote
+#region: "n1"
+
+# If a forced promotion has fenced this node, give up its data and join again as a standby member
+#rejoin: false
+
 # Address of this node that Sentinel's replies name, if Redis clients cannot use that of advertise
 #redis-advertise: "10.0.0.1:9000"
 

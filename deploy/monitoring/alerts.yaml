@@ -159,6 +159,15 @@ groups:
           action: "`drey backup status` says why."
           runbook: docs/operations.md#a-backup-is-late
 
+      - alert: DreyStandbyLags
+        expr: drey_findings{job="drey", kind="lagging_standby"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "a standby region lags or is out of reach, as {{ $labels.instance }} sees it"
+          action: "Check the link between the regions. `drey cluster` says what a forced promotion would lose."
+          runbook: docs/standby.md#the-lag
+
       - alert: DreyLimitReached
         # The limits of log lines do not affect clients.
         expr: sum by (instance, limit) (rate(drey_limit_refused_total{job="drey", limit!~"log_.*"}[5m])) > 1

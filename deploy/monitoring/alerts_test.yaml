@@ -26,6 +26,7 @@ tests:
       - {series: 'drey_limit_refused_total{job="drey", instance="a", limit="calls"}', values: 0+100x480}
       - {series: 'drey_backup_age_seconds{job="drey", instance="a"}', values: 0+60x480}
       - {series: 'drey_backup_verification_failed{job="drey", instance="a"}', values: 1x480}
+      - {series: 'drey_findings{job="drey", instance="a", kind="lagging_standby"}', values: 1x480}
       - {series: 'drey_backup_problem{job="drey", instance="a", why="the backup destination is full"}', values: 1x480}
       - {series: 'drey_limit_used{job="drey", instance="a", limit="open_files"}', values: 95x480}
       - {series: 'drey_limit_max{job="drey", instance="a", limit="open_files"}', values: 100x480}
@@ -49,6 +50,7 @@ tests:
           - {labels: '{alertname="DreyNotReady"}', value: 1}
           - {labels: '{alertname="DreyReplicasDiffer"}', value: 1}
           - {labels: '{alertname="DreyRequestsFail"}', value: 1}
+          - {labels: '{alertname="DreyStandbyLags"}', value: 1}
 
   - name: a healthy node, with the refusals and the changes of leaders that are normal
     interval: 1m

@@ -122,7 +122,9 @@ pub mod internal {
     pub use crate::auth::process_settings::AuthSettings;
     pub use crate::backup::{LedGroup, RestoreReport, RestoredIdentities, Shipped, WithIdentities};
     pub use crate::extension::extend_with;
+    pub use crate::extension::questions::Awaited;
     pub use crate::files::disk_probe::does_disk_hang;
+    pub use crate::files::identity::fence::{Fenced, remember_region};
     pub use crate::memory::in_use::memory_in_use;
     pub use crate::memory::{MemoryPlan, spare_memory};
     pub use crate::metrics::log_writes::LogProgress;
@@ -134,6 +136,7 @@ pub mod internal {
     pub use crate::node::readiness::Contact;
     #[cfg(feature = "join")]
     pub use crate::node::rehearsal::rehearse_start;
+    pub use crate::node::standby::{Standby, begin_forced_promotion};
     pub use crate::node::start::accept;
     pub use crate::read_pool::client_of;
     pub use crate::released::{names_full_disk, remedy_in};
@@ -144,6 +147,11 @@ pub mod internal {
     /// Returns the members, as far as a node knows them.
     pub fn members(node: &crate::NodeHandle) -> std::sync::Arc<drey_core::system::Members> {
         node.shared.roster.members()
+    }
+
+    /// Returns the epoch of a node's cluster, which grows with each recovery and each forced promotion.
+    pub fn epoch(node: &crate::NodeHandle) -> u64 {
+        node.shared.identity.epoch
     }
 
     /// Returns the rules by which a node admits clients now.

@@ -120,7 +120,9 @@ impl Applier<'_> {
     pub(super) fn check_not_imported(&self, Command { bucket, write, .. }: &Command) -> Result<(), Error> {
         match write {
             Write::DropBucket { .. } | Write::OpenSession | Write::Protect { .. } => Ok(()),
-            Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_) => Ok(()),
+            Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeRegions(_) | Write::ChangeAccess(_) => {
+                Ok(())
+            }
             // An import may need more room. A default time to live would change the keys that it copies.
             Write::SetLimits(change) if change.default_ttl_ms.flatten().is_none() => Ok(()),
             Write::Keyspace(KeyspaceWrite::Import { .. }) if self.machine.is_importing_keyspace(bucket) => Ok(()),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use crate::error::Error;
 use crate::machine::keys;
 use crate::machine::state::Machine;
+use crate::mutation::ExtraMutation;
 use crate::raft::Configuration;
 use crate::store::WriteSet;
 use crate::types::NodeId;
@@ -12,8 +13,8 @@ use crate::wire::format::FORMAT;
 
 impl Machine {
     /// Makes `node` the only voter of this group and the only member of the cluster. Changes
-    /// nothing if the group has reached this epoch already.
-    pub(crate) fn continue_alone(&mut self, node: NodeId, epoch: u64) -> Result<WriteSet, Error> {
+    /// nothing if the group has reached this epoch already. With `fences`, this is a forced promotion of its region.
+    pub(crate) fn continue_alone(&mut self, node: NodeId, epoch: u64, fences: bool) -> Result<WriteSet, Error> {
         let mut writes = WriteSet::default();
         let members_key = self.generation().members();
         if self.meta.epoch >= epoch {
@@ -22,7 +23,13 @@ impl Machine {
         if let Some(members) = &mut self.members {
             let members = Arc::make_mut(members);
             members.keep_only(node)?;
+            if fences {
+                members.fence_epochs_before(epoch, node)?;
+            }
             writes.changes.insert(members_key, Some(members.encode_for_store()));
+        }
+        if fences && ExtraMutation::PromotionKeepsVersions.is_on() {
+            self.meta.epoch = epoch;
         }
         // A sole member switches to the format of its program at once.
         self.enter_epoch(epoch, FORMAT, &mut writes);

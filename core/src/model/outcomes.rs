@@ -76,6 +76,7 @@ kinds! {
     ChangeAccess = Write::ChangeAccess(_) => [Outdated, NotFound, LastAdministrator],
     SetBackup = Write::SetBackup { .. } => [],
     ChangeBackup = Write::ChangeBackup(_) => [],
+    ChangeRegions = Write::ChangeRegions(_) => [NotFound, Conflict],
 }
 
 const ANY_WRITE: &str = "any write";

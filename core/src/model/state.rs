@@ -245,6 +245,9 @@ pub(crate) struct Cluster {
     pub records: OrdMap<RecordName, Record>,
     pub backup: Option<BackupSetting>,
     pub backup_state: BackupState,
+    pub regions: OrdMap<NodeId, String>,
+    pub primary_region: Option<String>,
+    pub promotions: u64,
 }
 
 /// What a watcher learns about one change.

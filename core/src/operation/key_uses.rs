@@ -239,6 +239,7 @@ impl UsesKeys for Write {
             | Write::System(_)
             | Write::SetBackup { .. }
             | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)
             | Write::ChangeAccess(_) => Continue(()),
         }
     }

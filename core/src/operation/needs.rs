@@ -67,6 +67,7 @@ impl Write {
             Write::Evict { .. } => "delete",
             Write::ChangeAccess(_) => "change_access",
             Write::SetBackup { .. } | Write::ChangeBackup(_) => "set_backup",
+            Write::ChangeRegions(_) => "change_regions",
             Write::SetHistory { .. } => "set_history",
             Write::Compact { .. } | Write::Keyspace(Of::Compact { .. }) => "compact",
             Write::Replay { .. } | Write::Keyspace(Of::Import { .. }) => "replay",
@@ -96,6 +97,7 @@ impl Write {
             Write::System(_)
             | Write::SetBackup { .. }
             | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)
             | Write::ChangeAccess(_)
             | Write::Protect { .. }
             | Write::Evict { .. }
@@ -130,7 +132,11 @@ impl Write {
     pub fn permission(&self) -> Option<Permission> {
         use KeyspaceWrite as Of;
         match self {
-            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_) => None,
+            Write::System(_)
+            | Write::SetBackup { .. }
+            | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)
+            | Write::ChangeAccess(_) => None,
             Write::CreateBucket { .. }
             | Write::Protect { .. }
             | Write::SetLimits(_)
@@ -173,9 +179,11 @@ impl Write {
         use KeyspaceWrite as Of;
         let in_bucket_if = |adds: bool| if adds { SpaceNeeded::InBucket } else { SpaceNeeded::Little };
         match self {
-            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_) => {
-                SpaceNeeded::Nothing
-            }
+            Write::System(_)
+            | Write::SetBackup { .. }
+            | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)
+            | Write::ChangeAccess(_) => SpaceNeeded::Nothing,
             Write::Delete { .. }
             | Write::Protect { .. }
             | Write::SetLimits(_)
@@ -242,6 +250,7 @@ impl Write {
             | Write::System(_)
             | Write::SetBackup { .. }
             | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)
             | Write::ChangeAccess(_)
             | Write::Protect { .. }
             | Write::SetLimits(_)

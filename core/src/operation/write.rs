@@ -15,6 +15,7 @@ use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::replication::{ReplicationStep, Token};
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::system::access::AccessChange;
+use crate::system::regions::RegionChange;
 use crate::system::{BackupChange, BackupSetting, SystemWrite};
 use crate::types::{GroupId, Version};
 
@@ -272,6 +273,8 @@ pub enum Write {
     },
     /// Changes the rest of the backup's state. It is a write to the system group, and returns [`Reply::Members`].
     ChangeBackup(Box<BackupChange>),
+    /// Changes the region of a member, or the region that votes. Returns [`Reply::Members`](super::typed::Reply::Members).
+    ChangeRegions(Box<RegionChange>),
     /// Changes users and roles. It is a write to the system group, and returns [`Reply::Put`] with the number of
     /// changes of the members.
     ChangeAccess(Box<AccessChange>),
@@ -293,7 +296,14 @@ impl Write {
 
     /// Returns whether it concerns the cluster, and no bucket.
     pub fn is_of_system_group(&self) -> bool {
-        matches!(self, Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_))
+        matches!(
+            self,
+            Write::System(_)
+                | Write::SetBackup { .. }
+                | Write::ChangeBackup(_)
+                | Write::ChangeRegions(_)
+                | Write::ChangeAccess(_)
+        )
     }
 }
 

@@ -35,6 +35,7 @@ impl Display for Command {
             Write::Protect { is_protected: false } => write!(f, "lift the protection of bucket {bucket}"),
             Write::Replicate { .. } => write!(f, "a step of the import into {bucket}"),
             Write::ChangeBackup(change) => write!(f, "{change}"),
+            Write::ChangeRegions(change) => write!(f, "{change}"),
             Write::ChangeAccess(change) => write!(f, "{change}"),
             Write::SetLimits(change) => write!(f, "change bucket {bucket}:{change}"),
             Write::Evict { bytes, .. } => write!(f, "evict {bytes} bytes from {bucket}"),

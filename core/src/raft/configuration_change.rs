@@ -16,7 +16,7 @@ impl RaftNode {
     pub(crate) fn propose_change(&mut self, changes: &[Change]) {
         let single = |change: &Change| {
             let (kind, id) = match change {
-                Change::AddLearner(id) => (ConfChangeType::AddLearnerNode, id),
+                Change::AddLearner(id) | Change::Demote(id) => (ConfChangeType::AddLearnerNode, id),
                 Change::Promote(id) => (ConfChangeType::AddNode, id),
                 Change::Remove(id) => (ConfChangeType::RemoveNode, id),
             };
@@ -76,9 +76,9 @@ impl RaftNode {
         // change alike.
         let state = self.raw.apply_conf_change(&decode_change(entry.entry_type, &entry.data)?);
         let raft = &mut self.raw.raft;
-        let is_outside = raft.prs().get(raft.id).is_none() && !is_on(Mutation::RemovedLeaderLeads);
+        let is_outside = !raft.prs().conf().voters().contains(raft.id) && !is_on(Mutation::RemovedLeaderLeads);
         if raft.state != StateRole::Follower && is_outside {
-            // This member was elected, or campaigns, with its own removal in its log, which another
+            // This member was elected, or campaigns, with its own removal or demotion in its log, which another
             // leader proposed. raft-rs would keep leading, or would win the election and panic.
             raft.become_follower(raft.term, raft::INVALID_ID);
         }

@@ -79,6 +79,18 @@ impl SoleMember {
         log: Option<GroupLog>,
         store: &mut S,
     ) -> Result<RecoveredGroup, String> {
+        self.recover_and_fence(group, log, store, false)
+    }
+
+    /// Like [`SoleMember::recover`]. With `fences`, the recovery is a forced promotion of the survivor's region.
+    #[doc(hidden)]
+    pub fn recover_and_fence<S: Store>(
+        &self,
+        group: GroupId,
+        log: Option<GroupLog>,
+        store: &mut S,
+        fences: bool,
+    ) -> Result<RecoveredGroup, String> {
         let failed = |error: &dyn std::fmt::Display| format!("group {group}: {error}");
         let mut log = log.unwrap_or_default();
         let mut machine = Machine::recover(store, group, self.groups).map_err(|error| failed(&error))?;
@@ -107,7 +119,7 @@ impl SoleMember {
         let last = (machine.applied_term(), machine.applied());
         // A new member may not have received this group yet. It begins empty.
         machine.bootstrap(INITIAL_LOG_POSITION, Configuration::default().encode(), &[]);
-        let writes = machine.continue_alone(self.node, self.epoch).map_err(|error| failed(&error))?;
+        let writes = machine.continue_alone(self.node, self.epoch, fences).map_err(|error| failed(&error))?;
         store.write(writes).map_err(|error| failed(&error))?;
         let (index, term) = (machine.applied(), machine.applied_term());
         let hard_state = HardState { term: log.hard_state.term.max(term), commit: index, ..log.hard_state };

@@ -127,7 +127,8 @@ mirror! {
         | typed::Write::Evict { .. }
         | typed::Write::ChangeAccess(_)
         | typed::Write::Replicate { .. }
-        | typed::Write::SetBackup { .. } | typed::Write::ChangeBackup(_)) => {
+        | typed::Write::SetBackup { .. } | typed::Write::ChangeBackup(_)
+        | typed::Write::ChangeRegions(_)) => {
             let (key, value) = (Key::unchecked(Bytes::new()), write.to_tagged());
             Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false }
         }

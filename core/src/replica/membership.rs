@@ -94,7 +94,7 @@ impl Replica {
             Step::WaitFor(awaited) => self.membership.awaited = awaited,
             step if !self.is_step_confirmed(&step, members, turn) => {}
             Step::LeaveJoint => self.raft.leave_joint(),
-            Step::HandOver => self.transfer_leadership(turn.peers_up, |peer| members.stays(peer)),
+            Step::HandOver => self.transfer_leadership(turn.peers_up, |peer| members.may_lead(peer)),
             Step::Change(changes) => self.raft.propose_change(&changes),
         }
         let is_due =

@@ -53,6 +53,7 @@ mod role;
 pub(crate) mod scrub;
 mod scrub_steps;
 pub(crate) mod snapshot;
+mod standby_lag;
 pub(crate) mod start;
 mod turn;
 
@@ -105,6 +106,7 @@ pub(crate) struct Replica {
     pub reachability: Reachability,
     succession: Succession,
     lag: LagDetector,
+    standby_lag: standby_lag::StandbyLag,
     readiness: Progress,
     membership: Membership,
     /// The buckets with a maximum size.
@@ -219,6 +221,7 @@ impl Replica {
             succession: _,
             lag: _,
             readiness: _,
+            standby_lag: _,
             pace: _,
             membership: _,
             bounds: _,

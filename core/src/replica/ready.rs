@@ -116,6 +116,7 @@ impl Replica {
     fn process_ready(&mut self, ready: Ready, turn: &mut Turn) {
         for (context, index) in ready.read_indexes {
             self.readiness.confirm(context, index);
+            self.standby_lag.confirm(context, index);
             if self.reads.confirm(context, index, turn.now.mono_ms) {
                 turn.read_rounds.push(ReadRound::Confirmed(self.group, index));
             }

@@ -1,6 +1,7 @@
 //! What a node needs to know about a replica to decide whether it is ready, and whether a member can stop.
 
 use crate::config::Timing;
+use crate::mutation::ExtraMutation;
 use crate::replica::Replica;
 use crate::replica::lag::Lag;
 use crate::types::{GroupId, LogIndex, NodeId};
@@ -28,6 +29,10 @@ pub struct ReplicaReport {
     pub lacks_entries: bool,
     /// Whether it follows its group.
     pub lag: Lag,
+    /// On a standby member: it has all writes that were acknowledged before this time of the node's monotonic clock.
+    pub complete_until_ms: Option<u64>,
+    /// The time of its last applied entry, in milliseconds since 1970.
+    pub written_ms: u64,
     /// Whether this node is meant to vote, and does not vote in this group yet.
     pub awaits_vote: bool,
     /// The voters.
@@ -46,7 +51,8 @@ impl Replica {
         ReplicaReport {
             group: self.group,
             has_leader: self.known_leader().is_some(),
-            is_in_touch: self.reachability.is_in_touch(timing),
+            is_in_touch: self.reachability.is_in_touch(timing)
+                || (ExtraMutation::StandbyNeedsNoQuorum.is_on() && self.standby_lag.complete_until_ms.is_some()),
             missed_ms: self.reachability.silent_ms(timing).max(self.lag.stalled_ms(timing)),
             is_cut_off: self.reachability.is_cut_off(),
             led_until: self.raft.is_leader().then(|| self.raft.last_index()),
@@ -54,6 +60,8 @@ impl Replica {
             lacks_state: self.lacks_state(),
             lacks_entries: self.lacks_entries(),
             lag: self.lag.lag,
+            complete_until_ms: self.standby_lag.complete_until_ms,
+            written_ms: crate::shipping::wall_time_ms(self.applied_stamp()),
             awaits_vote: will_vote && !configuration.steady_voters().contains(&self.node),
             voters: configuration.voters(),
             outgoing_voters: configuration.outgoing_voters(),

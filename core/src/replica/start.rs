@@ -78,6 +78,7 @@ impl Replica {
             reachability: Reachability::default(),
             succession: Default::default(),
             lag: Default::default(),
+            standby_lag: Default::default(),
             readiness,
             pace: Default::default(),
             membership,

@@ -63,7 +63,11 @@ impl Cost {
             // These change a few records.
             Write::CreateBucket { .. } | Write::CreateWithHistory { .. } | Write::SkipVersions { .. } => cost,
             Write::OpenSession | Write::SetFunctions { .. } | Write::Protect { .. } | Write::SetLimits(_) => cost,
-            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_) => cost,
+            Write::System(_)
+            | Write::SetBackup { .. }
+            | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)
+            | Write::ChangeAccess(_) => cost,
         }
     }
 

@@ -81,7 +81,7 @@ impl Shard {
         let last_offer = self.balance.last_offer;
         let has_declined = |id| last_offer.is_some_and(|offer| offer.was_declined_by(id, &groups, own, now.mono_ms));
         let has_space = |id| self.disk_spaces.of_peer(id) == DiskSpaceLevel::Enough;
-        let may_lead = |id| members.stays(id) && self.peers_up.contains(&id) && !has_declined(id) && has_space(id);
+        let may_lead = |id| members.may_lead(id) && self.peers_up.contains(&id) && !has_declined(id) && has_space(id);
         let describe = |status: &GroupStatus| {
             let replica = self.replicas.get(&status.group)?;
             let led_ms = now.mono_ms.saturating_sub(replica.led_since_ms()?);
@@ -107,7 +107,7 @@ impl Shard {
     /// Transfers the leadership of all groups, because this node is about to stop.
     pub(super) fn transfer_all_leadership(&mut self) {
         let Shard { replicas, peers_up, members, .. } = self;
-        let may_lead = |id| members.as_ref().is_none_or(|members| members.stays(id));
+        let may_lead = |id| members.as_ref().is_none_or(|members| members.may_lead(id));
         replicas.values_mut().for_each(|replica| replica.transfer_leadership(peers_up, may_lead));
     }
 
@@ -117,7 +117,7 @@ impl Shard {
             return;
         }
         let members = self.members.clone();
-        let may_lead = |id| members.as_ref().is_none_or(|members| members.stays(id));
+        let may_lead = |id| members.as_ref().is_none_or(|members| members.may_lead(id));
         self.for_each_replica(now, out, |replica, turn| replica.yield_leadership(may_lead, turn));
     }
 

@@ -89,6 +89,13 @@ impl Shard {
         out.push(Output::Link(members));
     }
 
+    /// Lets the replicas of a standby member measure their lag.
+    pub(super) fn measure_standby_lag(&mut self, now: Tick, out: &mut Vec<Output>) {
+        if let Some(members) = self.members.clone().filter(|members| members.regions().promotions > 0) {
+            self.for_each_replica(now, out, |replica, turn| replica.measure_standby_lag(&members, turn));
+        }
+    }
+
     /// Changes the voters and learners of each group that this shard leads, until they match the
     /// cluster's members.
     pub(super) fn reconcile(&mut self, now: Tick, out: &mut Vec<Output>) {

@@ -74,6 +74,7 @@ impl Shard {
         self.for_each_replica(now, out, |replica, turn| replica.probe(turn));
         self.drop_wrong_members(now);
         self.reconcile(now, out);
+        self.measure_standby_lag(now, out);
         self.remove_absent_member(now, out);
         self.raise_format(now, out);
         self.give_vote(now, out);

@@ -167,6 +167,7 @@ impl Members {
         }
         if groups.is_empty() {
             let incarnation = self.by_id.remove(&id).and_then(|member| member.incarnation);
+            self.drop_former_placements();
             self.removed.extend(incarnation);
             self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MEMBERS_MAX));
         }
@@ -183,6 +184,8 @@ impl Members {
         let lost = self.by_id.remove_if(|other, _| *other != id);
         self.removed.extend(lost.into_iter().filter_map(|(_, member)| member.incarnation));
         self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MEMBERS_MAX));
+        self.drop_former_placements();
+        self.continue_in_region_of(id);
         self.changes += UNKNOWN_CHANGES_MAX;
         self.next_id += UNKNOWN_JOINS_MAX;
         Ok(())

@@ -12,6 +12,8 @@
 //! end are of the members that were removed last, oldest first. The flags of members without a vote
 //! are set only when the cluster's format has them.
 //!
+//! If a cluster has ever had a region, the highest bit of the first byte is set, and the regions follow at the end.
+//!
 //! There are seven older formats:
 //! - Format 1 has no incarnations of removed members. It is only read.
 //! - Format 2 has no format of the cluster. It is written until that is raised for the first time,
@@ -40,6 +42,7 @@ const FORMAT_WITHOUT_REVOKED: u8 = 4;
 const FORMAT_WITHOUT_IDENTITIES: u8 = 3;
 const FORMAT_NEVER_RAISED: u8 = 2;
 const FORMAT_WITHOUT_REMOVED: u8 = 1;
+const HAS_REGIONS: u8 = 1 << 7;
 const HAS_INCARNATION: u8 = 1;
 const IS_EXPECTED: u8 = 1 << 1;
 const IS_LEAVING: u8 = 1 << 2;
@@ -59,7 +62,8 @@ impl Members {
             _ if self.identities.revoked_names.is_empty() => FORMAT_WITHOUT_REVOKED,
             _ => FORMAT_WITHOUT_BACKUP,
         };
-        out.put_u8(format);
+        let has_regions = self.regions != Default::default();
+        out.put_u8(if has_regions { format | HAS_REGIONS } else { format });
         out.put_u64_le(self.changes);
         out.put_u64_le(self.next_id);
         out.put_u16_le(self.by_id.len() as u16);
@@ -82,6 +86,9 @@ impl Members {
         }
         if format >= FORMAT_WITHOUT_ROLES {
             self.backup_state.put(&mut out);
+        }
+        if has_regions {
+            self.regions.put(&mut out);
         }
         out.into()
     }
@@ -112,7 +119,8 @@ impl Members {
     }
 
     pub(crate) fn take(input: &mut Cursor) -> Result<Members, DecodeError> {
-        let format = input.u8()?;
+        let first_byte = input.u8()?;
+        let format = first_byte & !HAS_REGIONS;
         if !(FORMAT_WITHOUT_REMOVED..=FORMAT).contains(&format) {
             return Err(DecodeError("unknown format of the members"));
         }
@@ -153,6 +161,12 @@ impl Members {
         }
         if format >= FORMAT_WITHOUT_ROLES {
             members.backup_state = Codec::take(input, 0)?;
+        }
+        if first_byte & HAS_REGIONS != 0 {
+            members.regions = Codec::take(input, 0)?;
+            if !members.regions.are_valid() {
+                return Err(DecodeError("regions that are not possible"));
+            }
         }
         Ok(members)
     }

@@ -15,6 +15,9 @@ impl Members {
             records: self.identities.records().map(|record| (record.name(), record)).collect(),
             backup: self.last_backup().cloned(),
             backup_state: self.backup_state.clone(),
+            regions: self.regions.placements.iter().map(|placed| (placed.member, placed.region.clone())).collect(),
+            primary_region: self.regions.primary.clone(),
+            promotions: self.regions.promotions,
         }
     }
 }

@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::limits::{ADDRESS_BYTES_MAX, NODE_NAME_BYTES_MAX};
 use crate::placement::SYSTEM_GROUP;
 use crate::sorted::SortedMap;
+use crate::system::regions::Regions;
 use crate::system::{BackupSetting, BackupState, Identities};
 use crate::types::{GroupId, Incarnation, NodeId};
 use crate::wire::format::FORMAT_OLDEST;
@@ -77,6 +78,7 @@ pub struct Members {
     pub(super) identities: Identities,
     pub(super) backup: Option<Box<BackupSetting>>,
     pub(super) backup_state: BackupState,
+    pub(super) regions: Regions,
     /// Whether some members are known only from a peer. Not stored.
     has_unconfirmed: bool,
 }
@@ -173,7 +175,7 @@ impl Members {
     pub(crate) fn will_vote(&self, id: NodeId, voters_max: usize) -> bool {
         let gets_vote = |member: &Member| match member.vote {
             Vote::Has => true,
-            Vote::Waits => self.votes() < voters_max,
+            Vote::Waits => self.votes() < voters_max && self.regions.allow_vote(id),
             Vote::Never => false,
         };
         self.stays(id) && self.get(id).is_some_and(gets_vote)

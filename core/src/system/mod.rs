@@ -19,6 +19,7 @@ mod members;
 pub(crate) mod pending_members;
 pub(crate) mod preflight;
 pub(crate) mod reconcile;
+pub(crate) mod regions;
 mod revoked;
 pub(crate) mod votes;
 mod write;

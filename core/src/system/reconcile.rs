@@ -8,6 +8,9 @@
 //! - After each change, a quorum of the voters is reachable and has caught up.
 //! - A running voter stays until the new members have the data. So while a member is replaced, the
 //!   group never tolerates one failure less. A dead voter helps no quorum, and may go first.
+//!
+//! The promotion of a [region](super::regions) takes three steps: its members get their votes, one of them becomes the
+//! leader, and that leader makes the voters of other regions learners.
 
 use crate::mutation::ExtraMutation;
 use crate::raft::Configuration;
@@ -21,6 +24,8 @@ pub(crate) enum Change {
     AddLearner(NodeId),
     /// Makes a learner a voter.
     Promote(NodeId),
+    /// Makes a voter a learner.
+    Demote(NodeId),
     /// Removes a member from the group.
     Remove(NodeId),
 }
@@ -34,7 +39,7 @@ pub(crate) enum Step {
     WaitFor(Vec<NodeId>),
     /// End the joint configuration.
     LeaveJoint,
-    /// Transfer the leadership, because this leader is leaving.
+    /// Transfer the leadership, because this leader is leaving, or is a standby member now.
     HandOver,
     /// Change the configuration.
     Change(Vec<Change>),
@@ -74,8 +79,13 @@ impl View<'_> {
         let mut promoted = self.configuration.learners();
         promoted.retain(|&id| members.stays(id) && self.has_vote(id) && self.is_caught_up(id));
         let (staying, mut leaving): (Vec<_>, Vec<_>) =
-            self.configuration.voters().into_iter().partition(|&voter| members.stays(voter));
-        let awaited = if leaving.is_empty() { Vec::new() } else { self.awaited(&[&staying[..], &promoted].concat()) };
+            self.configuration.voters().into_iter().partition(|&voter| self.keeps_vote(voter));
+        let remaining = [&staying[..], &promoted].concat();
+        let mut awaited = if leaving.is_empty() { Vec::new() } else { self.awaited(&remaining) };
+        // Nobody leaves in a promotion, so it need not wait for a minority of the new region that is down.
+        if leaving.iter().all(|&id| members.stays(id)) && 2 * remaining.len() > members.votes() {
+            awaited.retain(|&id| self.is_running(id) || remaining.contains(&id));
+        }
         // A transfer waits, too, because the next leader would begin each copy again.
         let may_running_go = awaited.is_empty() && !staying.is_empty();
         if may_running_go && leaving.contains(&self.leader) && staying.iter().any(|&id| self.is_caught_up(id)) {
@@ -88,9 +98,14 @@ impl View<'_> {
         };
         let removed: Vec<NodeId> = leaving.extract_if(.., may_go).collect();
 
+        let is_demoted = |voter: &mut NodeId| {
+            *voter != self.leader && members.stays(*voter) && may_running_go && !ExtraMutation::NobodyIsDemoted.is_on()
+        };
+        let demoted: Vec<NodeId> = leaving.extract_if(.., is_demoted).collect();
         let mut changes = self.changes_of_learners();
         if self.has_quorum(&[&staying[..], &promoted, &leaving].concat()) {
             changes.extend(promoted.into_iter().map(Change::Promote));
+            changes.extend(demoted.into_iter().map(Change::Demote));
             changes.extend(removed.into_iter().map(Change::Remove));
         }
         if !changes.is_empty() {
@@ -125,7 +140,9 @@ impl View<'_> {
     /// Returns whether a member that does not vote in this group yet is meant to.
     fn is_unfinished_replacement(&self, member: &Member) -> bool {
         // If all votes are taken, the successor gets its own only after the removal.
-        let may_succeed = member.vote == Vote::Waits && member.leaving.is_none();
+        // A new member names its region only a moment after it has joined.
+        let is_elsewhere = self.members.is_standby(member.id) && self.members.regions().of(member.id).is_some();
+        let may_succeed = member.vote == Vote::Waits && member.leaving.is_none() && !is_elsewhere;
         self.members.will_vote(member.id, self.voters_max)
             || (may_succeed && (self.replication)(member.id) == Replication::Behind)
     }
@@ -133,6 +150,11 @@ impl View<'_> {
     fn has_quorum(&self, voters: &[NodeId]) -> bool {
         2 * voters.iter().filter(|&&voter| self.is_caught_up(voter)).count() > voters.len()
             || ExtraMutation::ChangeNeedsNoQuorum.is_on()
+    }
+
+    /// A list of members that is a moment old can lack a new vote. So only a region takes the vote of a member that stays.
+    fn keeps_vote(&self, voter: NodeId) -> bool {
+        self.members.stays(voter) && (self.has_vote(voter) || !self.members.is_standby(voter))
     }
 
     fn has_vote(&self, id: NodeId) -> bool {
@@ -154,6 +176,7 @@ mod tests {
     use super::*;
     use crate::placement::SYSTEM_GROUP;
     use crate::system::Founder;
+    use crate::system::regions::RegionChange;
     use crate::types::Incarnation;
 
     const GROUP: GroupId = GroupId(2);
@@ -290,6 +313,36 @@ mod tests {
         assert_eq!(next_with(&wanted, &now, &[], &[4]), removal);
         wanted.exclude_from_votes(four);
         assert_eq!(next_with(&wanted, &now, &[4], &[]), removal);
+    }
+
+    #[test]
+    fn a_promoted_region_votes_then_leads_and_then_demotes_the_others() {
+        let mut wanted = members(4);
+        let mut change = |change| wanted.change_regions(&change).unwrap();
+        for (id, region) in [(1, "a"), (2, "a"), (3, "b"), (4, "b")] {
+            change(RegionChange::Place { member: NodeId(id), region: region.into() });
+        }
+        change(RegionChange::Promote { region: "a".into(), voters: Vec::new(), promotions: 0 });
+        change(RegionChange::Promote { region: "b".into(), voters: vec![NodeId(3), NodeId(4)], promotions: 1 });
+        let promotions = Step::Change(vec![Change::Promote(NodeId(3)), Change::Promote(NodeId(4))]);
+        assert_eq!(next_with(&wanted, &of(&[1, 2], &[3, 4]), &[], &[]), promotions);
+        assert_eq!(next_with(&wanted, &of(&[1, 2, 3], &[4]), &[4], &[]), wait_for(&[4]));
+        assert_eq!(next_with(&wanted, &of(&[1, 2, 3], &[4]), &[4], &[2]), wait_for(&[4]), "a dead voter stays, too");
+        let all = of(&[1, 2, 3, 4], &[]);
+        assert_eq!(next_with(&wanted, &all, &[], &[]), Step::HandOver);
+        let demotions = Step::Change(vec![Change::Demote(NodeId(1)), Change::Demote(NodeId(2))]);
+        assert_eq!(next(&wanted, GROUP, &all, NodeId(3), |_| true), demotions);
+        assert_eq!(next(&wanted, GROUP, &of(&[3, 4], &[1, 2]), NodeId(3), |_| true), Step::Nothing);
+    }
+
+    #[test]
+    fn a_promotion_waits_only_for_a_majority_of_its_region_if_the_others_are_down() {
+        let mut wanted = members(4);
+        let mut change = |change| wanted.change_regions(&change).unwrap();
+        (2..=4).for_each(|id| change(RegionChange::Place { member: NodeId(id), region: "b".into() }));
+        change(RegionChange::Promote { region: "b".into(), voters: Vec::new(), promotions: 0 });
+        assert_eq!(next_with(&wanted, &of(&[1, 2, 3], &[4]), &[], &[4]), Step::HandOver);
+        assert_eq!(next_with(&wanted, &of(&[1, 2], &[3, 4]), &[], &[3, 4]), wait_for(&[3, 4]));
     }
 
     #[test]

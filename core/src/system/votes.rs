@@ -8,12 +8,12 @@ use crate::system::{Members, Vote};
 use crate::types::NodeId;
 
 /// Returns the read replica that should vote from now on, if there are fewer than `voters_max`
-/// voters. It is the one that joined first among those that have caught up.
+/// voters. It is the one that joined first among those that have caught up, and are no standby members.
 pub(crate) fn next(members: &Members, voters_max: usize, has_caught_up: impl Fn(NodeId) -> bool) -> Option<NodeId> {
     if members.votes() >= voters_max {
         return None;
     }
-    let mut waiting = members.iter().filter(|member| member.vote == Vote::Waits && member.leaving.is_none());
+    let mut waiting = members.iter().filter(|member| member.vote == Vote::Waits && members.may_lead(member.id));
     waiting.find(|member| has_caught_up(member.id)).map(|member| member.id)
 }
 

@@ -96,6 +96,10 @@ pub const FORMAT_WITH_STEP_BYTES: u16 = 19;
 #[doc(hidden)]
 pub const FORMAT_WITH_OUTLINES: u16 = 19;
 
+/// The format that introduced regions, promotions and fences.
+#[doc(hidden)]
+pub const FORMAT_WITH_REGIONS: u16 = 19;
+
 /// The first format of each corrected result. Entries of earlier formats keep the wrong one, so that all replicas and
 /// all restores apply them alike.
 #[doc(hidden)]

@@ -6,7 +6,7 @@
 //! magic "DREYPEER" | format u16 | oldest format u16 | kind u8 | cluster u128 | epoch u64 | from u64 | incarnation u64
 //! | to u64 | shard u32 | shards u32 | link u64 | members u64 | text length u16 | text | crc32c u32            (little endian)
 //! ```
-//! The text of a refusal is its reason. Otherwise, the text is the version of the sender's program,
+//! The text of a refusal is its reason, and perhaps a zero byte and a [`Fence`]. Otherwise, the text is the version of the sender's program,
 //! a zero byte, and fields, each with `kind u8 | length u8 | bytes`. Readers skip unknown kinds of
 //! fields, and older versions skip all fields.
 //!
@@ -16,6 +16,7 @@ use thiserror::Error;
 
 use crate::printable::printable;
 use crate::types::{ClusterId, Incarnation, NodeId};
+use crate::wire::fence::Fence;
 use crate::wire::format::{FORMAT, FORMAT_OLDEST};
 
 /// The first bytes, by which a listener distinguishes peers from other protocols.
@@ -181,7 +182,26 @@ impl Hello {
     /// Like [`Hello::encode_announcing`]. With a `target`, it asks the other end to relay a link to that member.
     #[doc(hidden)]
     pub fn encode_for_relay(&self, version: &str, id: AnnouncedId, target: Option<NodeId>) -> Vec<u8> {
-        let text = self.text(version, id, target);
+        self.encode_with_text(&self.text(version, id, target))
+    }
+
+    /// Returns the bytes of a refusal that also tells of a forced promotion.
+    #[doc(hidden)]
+    pub fn encode_with_fence(&self, fence: &Fence) -> Vec<u8> {
+        let fence = fence.encode();
+        let reason = self.refused.as_ref().map_or("", |refusal| &refusal.reason);
+        self.encode_with_text(&[cut(reason, TEXT_BYTES_MAX - 1 - fence.len()).as_bytes(), &[0], &fence].concat())
+    }
+
+    /// Returns the fence in a complete handshake, if it has one.
+    #[doc(hidden)]
+    pub fn fence(bytes: &[u8]) -> Option<Fence> {
+        Hello::decode(bytes).ok()?.refused.filter(|refusal| refusal.duration == RefusalDuration::Permanent)?;
+        let text = bytes.get(FIXED_BYTES..bytes.len().checked_sub(4)?)?;
+        Fence::decode(text.splitn(2, |byte| *byte == 0).nth(1)?)
+    }
+
+    fn encode_with_text(&self, text: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(FIXED_BYTES + text.len() + 4);
         out.extend_from_slice(MAGIC);
         out.extend_from_slice(&self.format.to_le_bytes());
@@ -201,7 +221,7 @@ impl Hello {
         out.extend_from_slice(&self.link.to_le_bytes());
         out.extend_from_slice(&self.members.to_le_bytes());
         out.extend_from_slice(&(text.len() as u16).to_le_bytes());
-        out.extend_from_slice(&text);
+        out.extend_from_slice(text);
         let checksum = crc32c::crc32c(&out);
         out.extend_from_slice(&checksum.to_le_bytes());
         out
@@ -332,7 +352,8 @@ impl Hello {
             REFUSES_UNTIL_DIALED => RefusalDuration::UntilDialed,
             _ => RefusalDuration::Temporary,
         };
-        hello.refused = Some(Refusal { reason: text_of(rest), duration });
+        let reason = rest.split(|byte| *byte == 0).next().unwrap_or_default();
+        hello.refused = Some(Refusal { reason: text_of(reason), duration });
         Ok((hello, AnnouncedId::Unsupported, None))
     }
 

@@ -4,6 +4,7 @@
 pub mod address_rotation;
 mod body;
 pub(crate) mod envelope;
+pub(crate) mod fence;
 mod flows;
 pub mod format;
 mod fragments;

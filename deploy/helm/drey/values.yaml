@@ -52,8 +52,26 @@ service:
   ipFamilies: []
 clusterDomain: cluster.local
 
+# For a cluster that spans several Kubernetes clusters: see docs/standby.md.
+region:
+  # The region of these nodes, such as eu-west.
+  name: ""
+  # Addresses of members in another region. With them, these nodes join that cluster, and never
+  # bootstrap one. They need its secret in clusterSecret.existingSecret.
+  join: []
+  # The HOST:PORT at which all regions reach a pod. $(DREY_NAME) in it is the name of the pod. Empty:
+  # the pod's name in the DNS of this Kubernetes cluster.
+  advertise: ""
+  # A Service for each pod, if the other regions cannot reach the pods directly. $(DREY_NAME) in an
+  # annotation is the name of the pod. An empty type creates none.
+  podServices: {type: "", annotations: {}}
+  # Nodes that a forced promotion has fenced give up their data, and join as standby members.
+  rejoin: false
+
 networkPolicy:
   enabled: false
+  # The peers that are members in other regions, such as [{ipBlock: {cidr: 10.2.0.0/16}}].
+  members: []
   # The peers that may use the ports for clients, and the port for metrics, such as
   # [{namespaceSelector: {matchLabels: {team: shop}}}]. Empty: all pods of the namespace.
   clients: []

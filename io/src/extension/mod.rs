@@ -3,6 +3,7 @@
 //!
 //! [`pool`] has the threads that run tasks, and [`questions`] asks the other members.
 
+mod distances;
 pub(crate) mod pool;
 mod queries;
 pub(crate) mod questions;
@@ -21,6 +22,7 @@ use drey_core::placement::{group_of, shard_of};
 use drey_core::{Error, ShardId};
 
 use crate::calls::wrong_reply;
+use crate::extension::questions::Awaited;
 use crate::node::handle::{NodeHandle, unanswered};
 use crate::node::quorum_error;
 use crate::node::shared::Shared;
@@ -117,6 +119,12 @@ impl NodeHandle {
     /// Asks the extensions of all other members. They get the questions of this node in order, each
     /// at most once. Returns the answers that arrive within a second.
     pub async fn ask_members(&self, question: impl FnOnce() -> Bytes) -> Result<Vec<Bytes>, Error> {
+        self.ask_and_await(Awaited::All, question).await
+    }
+
+    /// Like [`NodeHandle::ask_members`], and returns only the answers of the `awaited` members.
+    #[doc(hidden)]
+    pub async fn ask_and_await(&self, awaited: Awaited, question: impl FnOnce() -> Bytes) -> Result<Vec<Bytes>, Error> {
         if self.shared.roster.members().iter().nth(1).is_none() {
             return Ok(Vec::new());
         }
@@ -126,7 +134,7 @@ impl NodeHandle {
         if question.len() > QUESTION_BYTES_MAX {
             return Err(Error::invalid(format!("a message between nodes may have {QUESTION_BYTES_MAX} bytes")));
         }
-        self.send_mail(ShardId(0), Mail::Ask(Request::Ask(question, sender)))?;
+        self.send_mail(ShardId(0), Mail::Ask(Request::Ask(question, awaited, sender)))?;
         answers.await.map_err(|_| unanswered(false))
     }
 }
@@ -157,7 +165,7 @@ impl ShardHandle {
                 && let Some(question) = interpreter.extension.and_then(|extension| extension.wake(finished.woken()))
             {
                 // Clients that miss this ask again by themselves.
-                let _ = questions.send(Mail::Ask(Request::Ask(question, reply().0)));
+                let _ = questions.send(Mail::Ask(Request::Ask(question, Awaited::Near, reply().0)));
             }
             // A closed mailbox means that the node is stopping.
             let _ = mailbox.send_blocking(Mail::Round(Box::new(finished)));

@@ -10,6 +10,7 @@ use drey_core::internal::small_limits::TASK_BYTES_MAX;
 use drey_core::internal::sorted::SortedMap;
 use drey_core::wire::Notice;
 
+use super::distances::Distances;
 use crate::auth::last_uses;
 use crate::node::known_indexes;
 use crate::node::shared::Shared;
@@ -21,11 +22,20 @@ const ANSWERED_WITHIN_MS: u64 = 1_000;
 const LINK_BYTES_MAX: usize = 4 << 20;
 
 type Links = SortedMap<NodeId, Rc<PeerLink>>;
-type Unsent = (Bytes, ReplySender<Vec<Bytes>>);
+type Unsent = (Bytes, Awaited, ReplySender<Vec<Bytes>>);
+
+/// The members for whose answers a question waits. All members get it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Awaited {
+    /// It waits for all that answer within a second.
+    All,
+    /// It does not wait for [distant](Distances) members.
+    Near,
+}
 
 /// Work for the next turn.
 pub(crate) enum Request {
-    Ask(Bytes, ReplySender<Vec<Bytes>>),
+    Ask(Bytes, Awaited, ReplySender<Vec<Bytes>>),
     /// Nobody answers it.
     TellShipped(Bytes),
     Received(NodeId, Notice),
@@ -42,6 +52,7 @@ pub(crate) struct Questions {
     silent: BTreeSet<NodeId>,
     /// When they get an empty question.
     probe_at_ms: u64,
+    distances: Distances,
 }
 
 struct Question {
@@ -54,8 +65,8 @@ struct Question {
 impl Questions {
     pub(crate) fn take(&mut self, request: Request, links: &Links, shared: &Shared, now_ms: u64) {
         match request {
-            Request::Ask(question, caller) => {
-                self.unsent.push_back((now_ms + ANSWERED_WITHIN_MS, (question, caller)));
+            Request::Ask(question, awaited, caller) => {
+                self.unsent.push_back((now_ms + ANSWERED_WITHIN_MS, (question, awaited, caller)));
             }
             Request::Received(peer, Notice::Question(number, question)) => {
                 let answer = match &question[..] {
@@ -73,10 +84,12 @@ impl Questions {
             }
             Request::Received(peer, Notice::Answer(number, answer)) => {
                 self.silent.remove(&peer);
+                self.distances.answered(peer, number, now_ms);
                 if let Some(question) = self.open.get_mut(&number)
                     && question.awaited.remove(&peer)
                 {
                     question.answers.push(answer);
+                    self.finish_if_answered(number);
                 }
             }
             Request::TellShipped(progress) => {
@@ -94,20 +107,26 @@ impl Questions {
 
     /// Sends the questions for which the links have room.
     pub(crate) fn send(&mut self, links: &Links, shared: &Shared, now_ms: u64) {
-        let has_room = |(peer, link): (&NodeId, &Rc<PeerLink>)| {
-            link.waiting_bytes() <= LINK_BYTES_MAX || self.silent.contains(peer)
-        };
-        while let Some((_, (question, caller))) =
-            self.unsent.pop_front_if(|(until_ms, _)| now_ms >= *until_ms || links.iter().all(has_room))
-        {
+        while let Some((until_ms, _)) = self.unsent.front() {
+            let members = shared.roster.members();
+            let is_distant = |peer: &NodeId| self.distances.is_distant(&members, shared.node(), *peer);
+            let has_room = |(peer, link): (&NodeId, &Rc<PeerLink>)| {
+                link.waiting_bytes() <= LINK_BYTES_MAX || self.silent.contains(peer) || is_distant(peer)
+            };
+            let may_go = now_ms >= *until_ms || links.iter().all(has_room);
+            let Some((_, (question, which, caller))) = self.unsent.pop_front_if(|_| may_go) else { break };
             self.count += 1;
             // An answer may be meant for an earlier process of this node.
             let number = (shared.process >> 1) + self.count;
             let notice = Notice::Question(number, question);
             let asked = links.iter().filter(|(_, link)| link.send_notice(&notice, shared)).map(|(peer, _)| *peer);
-            let awaited = asked.filter(|peer| !self.silent.contains(peer)).collect();
+            let mut awaited: BTreeSet<NodeId> = asked.collect();
+            let distant: Vec<NodeId> = awaited.iter().copied().filter(is_distant).collect();
+            self.distances.asked(&awaited, number, now_ms);
+            awaited.retain(|peer| !self.silent.contains(peer) && (which == Awaited::All || !distant.contains(peer)));
             let until_ms = now_ms + ANSWERED_WITHIN_MS;
             self.open.insert(number, Question { awaited, answers: Vec::new(), until_ms, caller });
+            self.finish_if_answered(number);
         }
         if !self.silent.is_empty() && now_ms >= self.probe_at_ms {
             self.probe_at_ms = now_ms + ANSWERED_WITHIN_MS / 4;
@@ -116,6 +135,16 @@ impl Questions {
             self.silent.retain(|peer| {
                 links.get(peer).is_some_and(|link| link.send_notice(&probe, shared) || link.waiting_bytes() > 0)
             });
+        }
+    }
+
+    /// Ends a question that has all its answers, even if an older one still waits for a distant member.
+    fn finish_if_answered(&mut self, number: u64) {
+        if self.open.get(&number).is_some_and(|question| question.awaited.is_empty())
+            && let Some(Question { answers, caller, .. }) = self.open.remove(&number)
+        {
+            // The caller may no longer wait.
+            let _ = caller.send(answers);
         }
     }
 

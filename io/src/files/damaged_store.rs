@@ -22,6 +22,8 @@ const DIRECTORY: &str = "store.damaged";
 /// The name of that directory while it is deleted. If the process is killed, the next start deletes
 /// the rest.
 const REMOVED: &str = "store.removed";
+/// A copy of the data directory from before the node rejoined a region that was promoted by force.
+const BEFORE_PROMOTION: &str = "before-promotion";
 
 /// Returns the path of the damaged store.
 pub(crate) fn path(data_dir: &Path) -> PathBuf {
@@ -39,10 +41,42 @@ pub(crate) fn set_aside(data_dir: &Path) -> io::Result<()> {
     fs::rename(store, kept)
 }
 
+/// Keeps all files of a stopped node as a data directory that `drey recover` reads, for as long as the store that is set aside.
+/// The promoted member may otherwise have the only copy. Keeps nothing if the disk has no space for a second store.
+#[cfg(feature = "join")]
+pub(crate) fn keep_before_promotion(data_dir: &Path, log_files: &[PathBuf]) -> io::Result<()> {
+    let (store, kept) = (data_dir.join("store"), data_dir.join(BEFORE_PROMOTION));
+    remove(&kept)?;
+    if !store.exists() || !has_space(&store) || is_store_mounted(data_dir) {
+        return Ok(());
+    }
+    let mut files = fs::read_dir(data_dir)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?;
+    files.retain(|path| *path == store || path.extension().is_some_and(|extension| extension == "json"));
+    link_into(&kept, &files)?;
+    link_into(&kept.join("log"), log_files)
+}
+
+/// Gives a new directory hard links to these files and trees, or copies of those on another file system.
+#[cfg(feature = "join")]
+fn link_into(directory: &Path, paths: &[PathBuf]) -> io::Result<()> {
+    fs::create_dir(directory)?;
+    for path in paths {
+        let link = directory.join(path.file_name().unwrap_or_default());
+        if path.is_dir() {
+            link_into(&link, &fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect::<io::Result<Vec<_>>>()?)?;
+        } else if fs::hard_link(path, &link).is_err() {
+            fs::copy(path, &link)?;
+            fs::File::open(&link)?.sync_all()?;
+        }
+    }
+    fs::File::open(directory)?.sync_all()
+}
+
 /// Deletes the store and the damaged one, because the node leaves the cluster that they belong to.
 #[cfg(feature = "join")]
 pub(crate) fn discard(data_dir: &Path) -> io::Result<()> {
-    crate::store::remove_store(&data_dir.join("store")).and_then(|()| remove(&path(data_dir)))
+    crate::store::remove_store(&data_dir.join("store"))?;
+    remove(&data_dir.join(BEFORE_PROMOTION)).and_then(|()| remove(&path(data_dir)))
 }
 
 /// Returns whether the store has a file system of its own.
@@ -90,7 +124,12 @@ impl DamagedStore {
             missing.remove(group);
         }
         let removed = self.data_dir.join(REMOVED);
-        if was_incomplete && missing.is_empty() && fs::rename(path(&self.data_dir), &removed).is_ok() {
+        if !was_incomplete || !missing.is_empty() {
+            return;
+        }
+        // Usually there is no such directory. If there is, it goes with the damaged store.
+        let _ = fs::rename(self.data_dir.join(BEFORE_PROMOTION), path(&self.data_dir).join(BEFORE_PROMOTION));
+        if fs::rename(path(&self.data_dir), &removed).is_ok() {
             tracing::info!("the new store has all data: deleting the previous one");
             // This can take seconds. If the thread cannot start, the next start deletes the
             // directory.

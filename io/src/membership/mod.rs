@@ -7,12 +7,14 @@
 //! | [`inviter`], [`invitee`] | a member asks a running node without data to join |
 //! | [`rejoin`] | a member with damaged files asks to be removed, and joins with a new id |
 //! | [`replacement`] | a node that lost its disk does the same |
+//! | [`fenced`] | a node that a forced promotion has replaced finds the promoted region, and does the same |
 //! | [`initial_members`] | nobody: a founder whose cluster never began starts anew |
 //! | [`liveness_probe`] | a stopped node asks which other members still run |
 //! | [`startup_client`] | the client for a node that does not run yet |
 //! | [`forwarding`] | a running node passes a client's request to another member |
 
 pub(crate) mod add_member;
+pub(crate) mod fenced;
 pub(crate) mod forwarding;
 pub(crate) mod initial_members;
 pub(crate) mod invitee;

@@ -106,7 +106,7 @@ pub struct Repair {
     address: String,
     engine: Option<Engine>,
     /// The addresses of the other members.
-    seeds: Vec<String>,
+    pub(super) seeds: Vec<String>,
     /// Whether the old member is removed, and its files are deleted.
     cleared: bool,
 }
@@ -135,6 +135,20 @@ impl Repair {
     /// # Errors
     /// If the node cannot be repaired. Nothing is changed then.
     pub fn begin(config: &Config, reason: &str) -> Result<Repair, RepairError> {
+        let repair = Repair::of_own_member(config, reason)?;
+        if repair.seeds.is_empty() {
+            return Err(RepairError::Alone);
+        }
+        repair.save(config)
+    }
+
+    pub(super) fn save(self, config: &Config) -> Result<Repair, RepairError> {
+        json_file::save(&config.data_dir.join(REPAIR_FILE), &self)?;
+        Ok(self)
+    }
+
+    /// Returns the repair that replaces the member in a data directory.
+    pub(super) fn of_own_member(config: &Config, reason: &str) -> Result<Repair, RepairError> {
         if config.in_memory {
             return Err(RepairError::Unknown);
         }
@@ -142,10 +156,7 @@ impl Repair {
         let own = former.members.iter().find(|member| member.id == former.node).ok_or(RepairError::Unknown)?;
         let others = former.members.iter().filter(|member| member.id != former.node);
         let seeds: Vec<String> = others.map(|member| member.address.clone()).collect();
-        if seeds.is_empty() {
-            return Err(RepairError::Alone);
-        }
-        let repair = Repair {
+        Ok(Repair {
             reason: reason.to_owned(),
             cluster: former.cluster,
             unique_id: former.unique_id,
@@ -155,9 +166,11 @@ impl Repair {
             engine: former.engine,
             seeds,
             cleared: false,
-        };
-        json_file::save(&config.data_dir.join(REPAIR_FILE), &repair)?;
-        Ok(repair)
+        })
+    }
+
+    pub(super) fn is_of_own_cluster(&self, status: &proto::StatusResponse) -> bool {
+        startup_client::is_of_cluster(status, &self.cluster, self.unique_id.as_deref())
     }
 
     /// Begins to replace a member that lost its disk. This node has none of its files.
@@ -180,8 +193,7 @@ impl Repair {
             seeds,
             cleared: false,
         };
-        json_file::save(&config.data_dir.join(REPAIR_FILE), &repair)?;
-        Ok(repair)
+        repair.save(config)
     }
 
     /// Continues the repair until the node runs as a member again. Blocks for as long as the other
@@ -250,7 +262,7 @@ impl Repair {
             Ok(status) => status,
             Err(error) => return Ok(Err(error.message)),
         };
-        if !startup_client::is_of_cluster(&status, &self.cluster, self.unique_id.as_deref()) {
+        if !self.is_of_own_cluster(&status) {
             let (found, own) =
                 (status.cluster_id().to_owned(), self.unique_id.as_ref().unwrap_or(&self.cluster).clone());
             return Err(RepairError::AnotherCluster { seeds: self.seeds.join(","), found, own });
@@ -283,7 +295,7 @@ pub(crate) fn clear(
     Ok(former::delete(&config.data_dir, &log_dir)?)
 }
 
-fn log_dir(config: &Config) -> PathBuf {
+pub(crate) fn log_dir(config: &Config) -> PathBuf {
     config.log_dir.clone().unwrap_or_else(|| config.data_dir.join("log"))
 }
 

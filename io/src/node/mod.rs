@@ -17,6 +17,7 @@ pub(crate) mod sessions;
 mod shard_count;
 mod shards;
 pub(crate) mod shared;
+pub(crate) mod standby;
 pub(crate) mod start;
 
 use std::net::SocketAddr;
@@ -161,6 +162,7 @@ impl Running {
             listener.stop();
         }
         handle.shared.save_departure();
+        handle.shared.save_fence();
         if let Some(error) = outcomes.iter().find_map(|outcome| outcome.as_ref().err()) {
             // After a panic, leaked tasks keep the storage threads alive, and these keep their
             // files open. So the lock is never released: no other node of this process may use the

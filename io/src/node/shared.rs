@@ -20,6 +20,7 @@ use crate::auth::trust::Trust;
 use crate::backup::{Archives, Shipped};
 use crate::extension::SharedExtension;
 use crate::extension::pool::TaskPool;
+use crate::files::identity::fence::Fenced;
 use crate::files::identity::{self, Identity};
 use crate::metrics::activity::Activity;
 use crate::metrics::usage::Usage;
@@ -75,6 +76,8 @@ pub(crate) struct Shared {
     pub next_link: AtomicU64,
     /// Why the node stops by itself. Every turn checks this without a lock.
     pub ending: OnceLock<StopReason>,
+    /// The forced promotion that has stopped the node.
+    pub fenced: OnceLock<Fenced>,
     /// The number of bytes that waited for a link when a message was last added to one.
     pub link_bytes: AtomicU64,
     /// How often a link has shown a sign of heavy load.

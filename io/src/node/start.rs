@@ -24,6 +24,7 @@ use crate::auth::from_config;
 use crate::backup::{Archives, Shipped};
 use crate::config::Config;
 use crate::error::StartError;
+use crate::files::identity::fence::Fenced;
 use crate::files::identity::{self, Identity};
 use crate::files::lock::DirectoryLock;
 use crate::files::log_files::LogDirectory;
@@ -71,7 +72,10 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
     let bound = listen.map(BoundListener::bind).transpose()?;
     let address = bound.as_ref().map(BoundListener::address);
     let trust = from_config::trust(&config, address)?;
-    directories.as_ref().map_or(Ok(()), quorum_loss::complete)?;
+    if let Some(directories) = &directories {
+        Fenced::check_absent(&directories.data)?;
+        quorum_loss::complete(directories)?;
+    }
     let (identity, is_new) = match &directories {
         Some(directories) => founding::load_or_create(&config, address, &directories.log)?,
         None => (founding::create(&config, address)?, true),
@@ -111,6 +115,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         directories,
         started: Instant::now(),
         ending: OnceLock::new(),
+        fenced: OnceLock::new(),
         link_bytes: AtomicU64::new(0),
         signs_of_load: AtomicU64::new(0),
         link_refused: AtomicU64::new(0),

@@ -3,7 +3,8 @@
 use std::rc::Rc;
 
 use drey_core::NodeId;
-use drey_core::wire::handshake::{HandshakeError, PeerStatus, Refusal, RefusalDuration};
+use drey_core::internal::regions::Fence;
+use drey_core::wire::handshake::{HandshakeError, Hello, PeerStatus, Refusal, RefusalDuration};
 use drey_core::wire::known_peers::Origin;
 use futures_lite::AsyncWriteExt;
 
@@ -37,14 +38,7 @@ async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) 
         .and_then(|()| {
             admission.admit(ConnectionClass::Peer).map_err(|error| HandshakeError::Mismatch(error.to_string()))
         });
-    let answer = match &judged {
-        Ok(()) => own.clone(),
-        Err(error) => own.refuse(&hello, refusal(error)),
-    };
-    stream
-        .write_all(&answer.encode_announcing(VERSION, shared.cluster_id.announced()))
-        .await
-        .map_err(|error| error.to_string())?;
+    stream.write_all(&answer(shared, &own, &hello, &judged)).await.map_err(|error| error.to_string())?;
     stream.flush().await.map_err(|error| error.to_string())?;
     match judged {
         // This is a usual step of a join. The peer connects again once this node has dialed it.
@@ -78,6 +72,23 @@ async fn serve(handle: &ShardHandle, mut stream: Stream, admission: &Admission) 
     let outcome = futures_lite::future::or(served, stopped).await;
     handle.incoming_links.borrow_mut().retain(|(_, other)| !other.is(&stop));
     outcome
+}
+
+/// Returns the handshake that accepts or refuses a peer.
+fn answer(shared: &Shared, own: &Hello, peer: &Hello, judged: &Result<(), HandshakeError>) -> Vec<u8> {
+    let Err(error) = judged else { return own.encode_announcing(VERSION, shared.cluster_id.announced()) };
+    let mut refusal = refusal(error);
+    if refusal.duration == RefusalDuration::Permanent && peer.epoch < own.epoch {
+        let (members, is_certain) = shared.roster.certain_members();
+        if let Some(fence) = Fence::for_epoch(&members, peer.epoch) {
+            return own.refuse(peer, refusal).encode_with_fence(&fence);
+        }
+        // Only the list of members tells whether the peer must be fenced.
+        if !is_certain {
+            refusal.duration = RefusalDuration::Temporary;
+        }
+    }
+    own.refuse(peer, refusal).encode()
 }
 
 /// Returns the refusal that a peer gets for an error.

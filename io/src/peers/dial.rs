@@ -242,8 +242,15 @@ pub(super) async fn connect(
     let own = shared.hello(peer.id, handle.shard);
     stream.write_all(&own.encode_for_relay(VERSION, shared.cluster_id.announced(), relay_target)).await?;
     stream.flush().await?;
-    let ReadHello { hello: answer, version, id, .. } =
+    let ReadHello { hello: answer, version, id, fence, .. } =
         with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
+    if let Some(fence) = fence
+        && answer.cluster == own.cluster
+        && (stream.is_authenticated() || !shared.trust.is_required())
+    {
+        shared.hear_fence(&fence, address);
+        return Err(format!("region {} was promoted by force", fence.region).into());
+    }
     shared.check_handshake(&own, &answer, Origin { dialed: true, authenticated: stream.is_authenticated() })?;
     note_certificate(shared, peer.id, &stream, true);
     shared.awaited_founders.accepted_by(peer.id);

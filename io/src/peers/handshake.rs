@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use drey_core::NodeId;
+use drey_core::internal::regions::Fence;
 use drey_core::wire::handshake::{AnnouncedId, FIXED_BYTES, Hello};
 use futures_lite::AsyncReadExt;
 
@@ -19,6 +20,8 @@ pub(super) struct ReadHello {
     pub id: AnnouncedId,
     /// The member to which it wants its connection relayed.
     pub relay_target: Option<NodeId>,
+    /// The forced promotion because of which it refuses the link.
+    pub fence: Option<Fence>,
 }
 
 pub(super) async fn read_hello(stream: &mut Stream) -> Result<ReadHello, String> {
@@ -30,7 +33,7 @@ pub(super) async fn read_hello(stream: &mut Stream) -> Result<ReadHello, String>
     bytes.resize(length, 0);
     stream.read_exact(&mut bytes[FIXED_BYTES..]).await.map_err(|error| error.to_string())?;
     let (hello, id, relay_target) = Hello::decode_for_relay(&bytes).map_err(|error| error.to_string())?;
-    Ok(ReadHello { hello, version: Hello::version(&bytes), id, relay_target })
+    Ok(ReadHello { hello, version: Hello::version(&bytes), id, relay_target, fence: Hello::fence(&bytes) })
 }
 
 pub(super) async fn with_time_limit<T>(

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use super::inspect::NodeFiles;
 use crate::error::StartError;
+use crate::files::identity::fence::Fenced;
 use crate::files::identity::{Identity, REPAIR_FILE, json_file};
 use crate::files::lock::DirectoryLock;
 use crate::files::{log_reader, private_files};
@@ -40,6 +41,9 @@ struct RecoveryPlan {
     #[serde(default = "may_have_begun")]
     begun: bool,
     done: bool,
+    /// Whether the recovery is a forced promotion, which fences the former members.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    fences: bool,
 }
 
 fn may_have_begun() -> bool {
@@ -53,13 +57,14 @@ fn may_have_begun() -> bool {
 /// If the node runs, or was recovered at its last start.
 pub fn begin(files: &NodeFiles) -> Result<(), StartError> {
     let _lock = DirectoryLock::acquire(files.data_dir())?;
+    Fenced::check_absent(files.data_dir())?;
     let path = files.data_dir().join(FILE);
     match json_file::load::<RecoveryPlan>(&path)? {
         None => {
             // A pending repair would wait for the lost members forever.
             json_file::remove(&files.data_dir().join(REPAIR_FILE))?;
             let epoch = next_epoch(files.identity());
-            Ok(json_file::save(&path, &RecoveryPlan { epoch, begun: false, done: false })?)
+            Ok(json_file::save(&path, &RecoveryPlan { epoch, begun: false, done: false, fences: false })?)
         }
         Some(RecoveryPlan { done: false, .. }) => Ok(()),
         // The option `--recover` may have remained in a service file. The other members may only be
@@ -70,6 +75,18 @@ pub fn begin(files: &NodeFiles) -> Result<(), StartError> {
                 .to_owned(),
         )),
     }
+}
+
+/// Saves the decision that a running node is promoted by force. No start cancels it.
+pub(crate) fn begin_promotion(data_dir: &Path, identity: &Identity) -> Result<(), StartError> {
+    let plan = RecoveryPlan { epoch: next_epoch(identity), begun: true, done: false, fences: true };
+    Ok(json_file::save(&data_dir.join(FILE), &plan)?)
+}
+
+/// Returns whether the next start of a node carries out its forced promotion.
+#[doc(hidden)]
+pub fn is_promotion_pending(data_dir: &Path) -> bool {
+    matches!(json_file::load(&data_dir.join(FILE)), Ok(Some(RecoveryPlan { fences: true, done: false, .. })))
 }
 
 /// Records that the node is started without a recovery, so that another one may begin. A recovery
@@ -87,19 +104,19 @@ pub fn forget(data_dir: &Path) -> Result<(), StartError> {
 /// directory.
 pub(crate) fn complete(directories: &Directories) -> Result<(), StartError> {
     let path = directories.data.join(FILE);
-    let Some(RecoveryPlan { epoch, done: false, .. }) = json_file::load(&path)? else { return Ok(()) };
+    let Some(RecoveryPlan { epoch, done: false, fences, .. }) = json_file::load(&path)? else { return Ok(()) };
     let identity = Identity::of(&directories.data)?
         .ok_or_else(|| StartError::QuorumLoss(format!("{} has no identity", directories.data.display())))?;
     identity.check_log_owner(&directories.log)?;
     tracing::warn!(epoch, "the other members are lost: this node becomes the only member of its cluster");
     let log = log_reader::scan(&identity, &log_reader::segments(&directories.log)?)?;
-    json_file::save(&path, &RecoveryPlan { epoch, begun: true, done: false })?;
+    json_file::save(&path, &RecoveryPlan { epoch, begun: true, done: false, fences })?;
     let store = AnyStore::open(identity.engine, &directories.store());
     let store = store.map_err(|error| StartError::QuorumLoss(error.to_string()))?;
-    let groups = recover_groups(&identity, epoch, &log, store)?;
+    let groups = recover_groups(&identity, epoch, &log, store, fences)?;
     replace_log(&directories.log, &identity, log.next_epoch, groups)?;
     identity.continue_alone(&directories.data, epoch)?;
-    Ok(json_file::save(&path, &RecoveryPlan { epoch, begun: true, done: true })?)
+    Ok(json_file::save(&path, &RecoveryPlan { epoch, begun: true, done: true, fences })?)
 }
 
 /// Returns the epoch after a recovery. It contains the time, so that two survivors that are both
@@ -115,6 +132,7 @@ pub(crate) fn recover_groups(
     epoch: u64,
     log: &RecoveredLog,
     store: AnyStore,
+    fences: bool,
 ) -> Result<BTreeMap<GroupId, RecoveredGroup>, StartError> {
     let survivor = SoleMember {
         node: NodeId(identity.node),
@@ -123,9 +141,9 @@ pub(crate) fn recover_groups(
         founders: if identity.joined { Vec::new() } else { identity.first_members() },
     };
     let recovered = without_panic(|| match store {
-        AnyStore::Lsm(store) => recover_in(&survivor, log, store),
-        AnyStore::Btree(store) => recover_in(&survivor, log, store),
-        AnyStore::Memory => recover_in(&survivor, log, MemoryStore::new()),
+        AnyStore::Lsm(store) => recover_in(&survivor, log, store, fences),
+        AnyStore::Btree(store) => recover_in(&survivor, log, store, fences),
+        AnyStore::Memory => recover_in(&survivor, log, MemoryStore::new(), fences),
     });
     recovered.map_err(|error| StartError::QuorumLoss(error.to_string()))?.map_err(StartError::QuorumLoss)
 }
@@ -134,10 +152,11 @@ fn recover_in<S: Store>(
     survivor: &SoleMember,
     log: &RecoveredLog,
     mut store: S,
+    fences: bool,
 ) -> Result<BTreeMap<GroupId, RecoveredGroup>, String> {
     let mut groups = BTreeMap::new();
     for group in all_groups(survivor.groups) {
-        groups.insert(group, survivor.recover(group, log.groups.get(&group).cloned(), &mut store)?);
+        groups.insert(group, survivor.recover_and_fence(group, log.groups.get(&group).cloned(), &mut store, fences)?);
     }
     store.persist().map_err(|error| error.to_string())?;
     Ok(groups)
@@ -207,7 +226,8 @@ mod tests {
         copy(&before, &regretted);
         forget(&regretted).unwrap();
         assert!(!regretted.join(note).exists(), "nothing has changed yet");
-        json_file::save(&regretted.join(note), &RecoveryPlan { epoch: 1, begun: true, done: false }).unwrap();
+        json_file::save(&regretted.join(note), &RecoveryPlan { epoch: 1, begun: true, done: false, fences: false })
+            .unwrap();
         forget(&regretted).unwrap();
         assert!(regretted.join(note).exists(), "it must be completed");
         let log = after.join("log");

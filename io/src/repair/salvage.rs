@@ -1,6 +1,7 @@
 //! Reads as much data as possible from the damaged files of a node that has no other members to
 //! copy it from.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -22,6 +23,7 @@ use super::histories::HistoryArchive;
 use super::inspect::NodeFiles;
 use crate::error::StartError;
 use crate::files::damaged_store;
+use crate::files::identity::fence::Fenced;
 use crate::files::lock::DirectoryLock;
 use crate::store::{AnyStore, Engine, LsmOptions, StoreCopy, Verify, cut_behind_damage, without_panic};
 
@@ -166,7 +168,12 @@ impl NodeFiles {
                     return (machine.applied() > INITIAL_LOG_POSITION.0)
                         .then(|| format!("group {group}: the latest writes, which are not in the log"));
                 };
-                let lost = match replay(&mut store, &mut machine, log, NodeId(identity.node)) {
+                let mut log = Cow::Borrowed(log);
+                // No quorum will decide about the last entries of a fenced node. Like a recovery, this takes them all.
+                if Fenced::of(self.data_dir()).is_ok_and(|fenced| fenced.is_some()) {
+                    log.to_mut().hard_state.commit = log.last();
+                }
+                let lost = match replay(&mut store, &mut machine, &log, NodeId(identity.node)) {
                     Replayed::Whole => return None,
                     Replayed::Unsure(index) => format!(
                         "the log entries after {index}, up to {}, which may or may not have been acknowledged",

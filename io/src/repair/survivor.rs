@@ -69,12 +69,12 @@ impl NodeFiles {
         let path = self.data_dir().join("store");
         let failed = |source| StartError::Io { operation: format!("copy {} to look at", path.display()), source };
         let groups = if is_absent_or_empty(&path).map_err(failed)? {
-            recover_groups(identity, next_epoch(identity), &log, AnyStore::Memory)?
+            recover_groups(identity, next_epoch(identity), &log, AnyStore::Memory, false)?
         } else {
             let copy = StoreCopy::of(&path).map_err(failed)?;
             let store = AnyStore::open(identity.engine, copy.path());
             let store = store.map_err(|error| StartError::QuorumLoss(error.to_string()))?;
-            recover_groups(identity, next_epoch(identity), &log, store)?
+            recover_groups(identity, next_epoch(identity), &log, store, false)?
         };
         let members = groups.values().find_map(|group| group.members.as_ref());
         let members = members.iter().flat_map(|members| members.iter()).map(|member| Member {

@@ -1,4 +1,4 @@
-//! The commands that change buckets, roles and identities. The released lists of commands cannot take new ones.
+//! The commands that change buckets, roles, identities and regions. The released lists of commands cannot take new ones.
 
 use clap::{ArgMatches, Command, FromArgMatches, Subcommand};
 
@@ -8,6 +8,7 @@ use crate::access::issuers::IssuerCommand;
 use crate::access::roles::RoleCommand;
 use crate::access::tenants::TenantCommand;
 use crate::buckets::update::{self, UpdateArgs};
+use crate::cluster::promote::{self, PromoteArgs};
 use crate::{Context, Failure};
 
 #[derive(Debug, Subcommand)]
@@ -25,6 +26,11 @@ pub(crate) enum ManageCommand {
     Tenant(TenantCommand),
     /// Let a node with this certificate join nodes that have --require-admission
     Admit(AdmitArgs),
+    /// Make a region the one that votes
+    ///
+    /// The members of other regions become standby members. The command waits until the region has caught up, and loses
+    /// nothing. Once the promotion has begun, it continues without the command. --force is only for a primary region that is lost.
+    Promote(PromoteArgs),
     #[command(skip)]
     Token(TokenChange),
 }
@@ -49,6 +55,7 @@ impl ManageCommand {
             ManageCommand::Issuer(command) => command.run(context).await,
             ManageCommand::Tenant(command) => command.run(context).await,
             ManageCommand::Admit(args) => admit::run(context, args).await,
+            ManageCommand::Promote(args) => promote::run(context, args).await,
             ManageCommand::Token(command) => command.run(context).await,
         }
     }

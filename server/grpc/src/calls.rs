@@ -123,6 +123,8 @@ async fn serve_other(call: IncomingCall<'_>) -> Result<ResponseBody, Refusal> {
         "/drey.v1.Cluster/DeleteIssuer" => call.unary(issuers::delete).await,
         "/drey.v1.Cluster/Admit" => call.unary(admissions::admit).await,
         "/drey.v1.Cluster/TransferLeader" => call.unary(cluster::transfer_leader).await,
+        "/drey.v1.Cluster/Promote" => call.unary(cluster::promote).await,
+        "/drey.v1.Cluster/ClaimPromotion" => call.unary(cluster::claim_promotion).await,
         "/drey.v1.Cluster/ReloadConfig" => call.unary(cluster::reload_config).await,
 
         "/drey.v1.Cluster/Backup" => call.stream(backups::backup).await,

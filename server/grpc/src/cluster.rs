@@ -1,8 +1,9 @@
 //! The calls that change the cluster.
 
 use drey_client::proto::{
-    InviteRequest, InviteResponse, JoinRequest, JoinResponse, Member, ReloadConfigRequest, ReloadConfigResponse,
-    RemoveRequest, RemoveResponse, SettingChange, TransferLeaderRequest, TransferLeaderResponse, member::Role,
+    ClaimPromotionRequest, ClaimPromotionResponse, InviteRequest, InviteResponse, JoinRequest, JoinResponse, Member,
+    PromoteRequest, PromoteResponse, ReloadConfigRequest, ReloadConfigResponse, RemoveRequest, RemoveResponse,
+    SettingChange, TransferLeaderRequest, TransferLeaderResponse, member::Role,
 };
 use drey_core::system::Members;
 use drey_core::{Error, GroupId, Incarnation, NodeId};
@@ -62,6 +63,19 @@ pub(crate) async fn transfer_leader(
 ) -> Result<TransferLeaderResponse, Error> {
     call.administration().await?.transfer_leader(NodeId(request.to), request.group.map(GroupId)).await?;
     Ok(TransferLeaderResponse {})
+}
+
+/// `Cluster.Promote`.
+pub(crate) async fn promote(call: &Call, request: PromoteRequest) -> Result<PromoteResponse, Error> {
+    drey_service::internal::regions::promote(call, request).await
+}
+
+/// `Cluster.ClaimPromotion`.
+pub(crate) async fn claim_promotion(
+    call: &Call,
+    request: ClaimPromotionRequest,
+) -> Result<ClaimPromotionResponse, Error> {
+    drey_service::internal::regions::claim(call, &request.member).map(|()| ClaimPromotionResponse {})
 }
 
 /// `Cluster.ReloadConfig`.

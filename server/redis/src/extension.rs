@@ -8,6 +8,7 @@ use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
+use drey_io::internal::Awaited;
 use drey_io::internal::extend_with;
 use drey_io::{Extension, NodeHandle};
 use drey_service::{Backend, Call};
@@ -113,7 +114,10 @@ pub(crate) async fn ask_for_cursor(call: &Call, bucket: &BucketName, cursor: u64
 pub(crate) async fn ask(call: &Call, question: Question) -> Result<Answer, Error> {
     let mut all = question.answer(&NodeState::of(call.backend()));
     let Ok(node) = call.backend().node() else { return Ok(all) };
-    for answer in node.ask_members(|| question.encode_to_vec().into()).await?.into_iter().flat_map(Answer::decode) {
+    let is_message = matches!(question.topic(), Topic::Publish | Topic::ShardPublish);
+    let awaited = if is_message { Awaited::Near } else { Awaited::All };
+    let answers = node.ask_and_await(awaited, || question.encode_to_vec().into()).await?;
+    for answer in answers.into_iter().flat_map(Answer::decode) {
         all.counts.iter_mut().zip(answer.counts).for_each(|(sum, count)| *sum = sum.saturating_add(count));
         all.names.extend(answer.names);
         all.calls.extend(answer.calls);

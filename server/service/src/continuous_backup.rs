@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use drey_backup::{ObjectError, Place, Probe, PublicKeys};
 use drey_client::proto::{CheckBackupPlaceRequest, RecordVerificationRequest, SetBackupRequest, SetBackupResponse};
-use drey_core::Error;
 use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
 use drey_core::printable::printable;
 use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::wire::format::FORMAT_WITH_BOUNDS;
+use drey_core::{Error, NodeId};
 use drey_io::NodeHandle;
 use drey_io::calls::buckets::join_all;
 use drey_io::calls::requests::{FromReply, MembersReply};
@@ -61,7 +61,7 @@ impl<B: Backend> Administration<'_, B> {
         let interval = BackupChange::IntervalMs(interval_ms);
         interval.validate()?;
         let unchecked = match place {
-            Some(place) => self.try_place(place).await,
+            Some(place) => self.try_place(place, |_| true).await,
             None => Ok(Vec::new()),
         };
         let unchecked = unchecked.or_else(|error| self.audit(&format!("back up to {}", setting.place), Err(error)))?;
@@ -107,15 +107,21 @@ impl<B: Backend> Administration<'_, B> {
         try_store(node, move |node| Probe::check(node, &place, request.probe)).await
     }
 
-    /// Returns the names of the members that could not try it.
-    async fn try_place(&self, place: Place) -> Result<Vec<String>, Error> {
+    /// Fails unless the members that are wanted can use the place of a backup.
+    pub(crate) async fn try_place_at(&self, place: &str, is_wanted: impl Fn(NodeId) -> bool) -> Result<(), Error> {
+        self.try_place(parse_place(place)?, is_wanted).await.map(drop)
+    }
+
+    /// Lets the members that are wanted try a place. Returns the names of those that could not be asked.
+    async fn try_place(&self, place: Place, is_wanted: impl Fn(NodeId) -> bool) -> Result<Vec<String>, Error> {
         let (node, status) = (self.call().backend().node()?.clone(), crate::status::status(self.call()).await?);
         if status.format < FORMAT_WITH_BOUNDS {
             let why =
                 "a member has an older version, or was never reached: try again when all are upgraded and running";
             return Err(Error::NotReady(why.to_owned()));
         }
-        let (reachable, unchecked): (Vec<_>, Vec<_>) = status.members.iter().partition(|it| status.is_reachable(it.id));
+        let wanted = status.members.iter().filter(|member| is_wanted(member.id));
+        let (reachable, unchecked): (Vec<_>, Vec<_>) = wanted.partition(|it| status.is_reachable(it.id));
         let unchecked: Vec<String> = unchecked.into_iter().map(|member| member.name.clone()).collect();
         if matches!(place, Place::Directory(_)) && !unchecked.is_empty() {
             let names = unchecked.join(", ");

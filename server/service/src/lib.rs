@@ -55,6 +55,7 @@ mod ownership;
 pub mod pattern;
 mod programs;
 mod protobuf;
+mod regions;
 mod released;
 mod reload;
 pub mod rpc;
@@ -92,6 +93,10 @@ pub mod internal {
     };
     pub use crate::budgets::transaction::TransactionMemory;
     pub use crate::call::ABANDONED_AFTER;
+    /// Regions and their promotion.
+    pub mod regions {
+        pub use crate::regions::{claim, promote, set_region};
+    }
     pub use crate::call::decoding::{Decodable, reserve_oversized};
     pub use crate::call::excess::charge_reply;
     pub use crate::call::lists::{checked_list, reserved_list};

@@ -50,6 +50,13 @@ impl<B: Backend> Call<B> {
         Ok(Administration { call: self, name: caller.name(&rules), rules })
     }
 
+    /// Like [`Call::administration`], for a call that is needed when there is no quorum. This node's own list decides.
+    pub(crate) fn administration_without_quorum(&self) -> Result<Administration<'_, B>, Error> {
+        let rules = self.backend().access();
+        self.require_administrator(&rules)?;
+        Ok(Administration { call: self, name: self.caller().name(&rules), rules })
+    }
+
     /// Fails if this node knows that the caller is no administrator. A protocol checks this before
     /// it decodes a request whose lists take many times its size.
     pub fn may_be_administrator(&self) -> Result<(), Error> {

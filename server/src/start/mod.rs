@@ -3,6 +3,7 @@
 mod admin;
 mod announcement;
 mod early_clients;
+mod fence;
 mod parent;
 mod ports;
 mod recover;
@@ -18,9 +19,10 @@ use std::time::{Duration, Instant, SystemTime};
 use drey_cli::internal::{Settings, Startup};
 use drey_cli::{CommonArgs, Exit, Failure, StartArgs};
 use drey_core::printable::printable;
+use drey_io::internal::{Fenced, remember_region};
 use drey_io::{
     AcceptedInvitation, Config, ConnectionHandler, EndError, JoinAttempt, JoinError, Node, NodeFiles, Repair,
-    RepairAttempt, RepairError, StartError, directories, has_space_to_start, is_disk_space_low,
+    RepairAttempt, RepairError, StartError, directories, has_space_to_start, is_disk_space_low, quorum_loss,
 };
 use drey_service::{Budgets, logging};
 
@@ -106,7 +108,8 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
         reloader.set_node(None);
         let failure = match ended {
             Ok(End::Stopped) => return Exit::Success,
-            Ok(End::Invited) => continue,
+            Ok(End::Restarts) if stopper.is_stop_requested() => return Exit::Success,
+            Ok(End::Invited | End::Restarts) => continue,
             Err(failure) => failure,
         };
         // A compaction that has failed deletes its files, so the disk may have space again by now.
@@ -144,6 +147,8 @@ enum End {
     Stopped,
     /// It accepted an invitation, and joins another cluster at its next start.
     Invited,
+    /// It was promoted by force or fenced, and its next start deals with that.
+    Restarts,
 }
 
 /// Why a node did not start, or why it stopped.
@@ -180,6 +185,9 @@ fn run_node(
     let refused = |why: String| NodeFailure::other(why, (Exit::Refused, String::new()));
     let _index_saver = drey_io::internal::IndexSaver::start(&node)
         .map_err(|error| refused(format!("cannot start the thread that saves indexes: {error}")))?;
+    fence::record_option(args).map_err(refused)?;
+    let region = remember_region(&args.data_dir, args.region.as_deref()).map_err(|error| refused(error.to_string()))?;
+    region.into_iter().for_each(|region| drey_service::internal::regions::set_region(&node, region));
     redis::start(&node, args).map_err(refused)?;
     let _listeners = ports::open(&node, args).map_err(refused)?;
     let _shipping = drey_backup::Shipping::start(node.handle())
@@ -199,6 +207,8 @@ fn run_node(
     early_clients.release();
     announce(&node, args, scheme);
     match node.wait() {
+        _ if quorum_loss::is_promotion_pending(&args.data_dir) => Ok(End::Restarts),
+        Err(_) if Fenced::of(&args.data_dir).is_ok_and(|fenced| fenced.is_some()) => Ok(End::Restarts),
         Ok(()) => Ok(End::Stopped),
         Err(EndError::Invited) => Ok(End::Invited),
         Err(error) => Err(NodeFailure {
@@ -211,7 +221,7 @@ fn run_node(
     }
 }
 
-fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
+fn start_node(config: Config, args: &Settings) -> Result<Node, NodeFailure> {
     let from_start_error = |error: &StartError| NodeFailure {
         why: error.to_string(),
         remedy: remedy::for_start_error(error, args),
@@ -228,6 +238,7 @@ fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
         error => NodeFailure::other(error.to_string(), remedy::for_repair_error(&error, args)),
     };
     directories::prepare(&config).map_err(|error| from_start_error(&error.into()))?;
+    fence::check(&config, args)?;
     let repair = Repair::pending(&config.data_dir).map_err(|error| from_start_error(&error.into()))?;
     if let Some(repair) = repair {
         return repair.run(config, log_repair_attempt).map_err(from_repair_error);

@@ -5,6 +5,7 @@ use std::io::{self, IsTerminal, Write};
 
 use drey_cli::{Exit, StartArgs, describe_survivor};
 use drey_core::printable::printable;
+use drey_io::internal::Fenced;
 use drey_io::{Config, NodeFiles, RunningMember, StartError, Survivor, quorum_loss};
 
 use super::remedy;
@@ -20,6 +21,12 @@ pub(super) fn decide(args: &StartArgs, config: &Config) -> Result<(), Refusal> {
     let for_start_error = |error: StartError| (error.to_string(), remedy::for_start_error(&error, args));
     if !args.recover {
         return quorum_loss::forget(&args.data_dir).map_err(for_start_error);
+    }
+    // A recovery would give out the versions of the promoted region again. A restore does not.
+    if let Ok(Some(fenced)) = Fenced::of(&args.data_dir) {
+        let directory = args.data_dir.display();
+        let next = format!("drey recover --data-dir {directory} --save FILE, and restore that into a new cluster");
+        return Err((fenced.explain(), (Exit::Refused, next)));
     }
     let files = NodeFiles::open(&args.data_dir, args.log_dir.as_deref()).map_err(for_start_error)?;
     let survivor = files.survey().map_err(for_start_error)?;

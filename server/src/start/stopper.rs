@@ -59,6 +59,10 @@ impl Stopper {
         std::mem::replace(&mut state.stop_requested, true) || !is_handled
     }
 
+    pub(super) fn is_stop_requested(&self) -> bool {
+        self.0.0.lock().unwrap_or_else(PoisonError::into_inner).stop_requested
+    }
+
     /// Forgets the node, which has stopped.
     pub(super) fn clear_node(&self) {
         self.0.0.lock().unwrap_or_else(PoisonError::into_inner).node = None;

@@ -10,4 +10,5 @@ mod moved_nodes;
 mod other_clusters;
 mod quorum;
 mod read_replicas;
+pub(crate) mod regions;
 mod routine;

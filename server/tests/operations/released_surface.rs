@@ -77,6 +77,7 @@ const ON_A_RUNNING_NODE: &[(&str, &str)] = &[
     ("token create", "token create reader --grant *:read --expires 1h"),
     ("tenant create", "tenant create shop --max-bytes 1MiB"),
     ("admit", "admit n9"),
+    ("promote", "promote --all"),
     ("token ls", "token ls"),
     ("token revoke", "token revoke reader"),
 ];

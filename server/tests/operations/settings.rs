@@ -32,10 +32,11 @@ fn outcome(options: &[String]) -> String {
     let script_time = settings.max_script_time;
     let metrics_port = settings.metrics_port;
     let priority = settings.leader_priority;
+    let region = (settings.region.clone(), settings.rejoins);
     let failover = settings.failover;
     let apis = (settings.etcd_limits, settings.consul_datacenter);
     format!(
-        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {failover:?} {apis:?} {:?} {} {} {:?} {:?}",
+        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {region:?} {failover:?} {apis:?} {:?} {} {} {:?} {:?}",
         settings.access,
         settings.requires_tls13,
         settings.requires_admission,

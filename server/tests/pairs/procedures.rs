@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use super::subject::{self, OPTIONS, Outcome, Subject};
 use super::{ClusterEvent, Event};
+use crate::cluster::regions;
 use crate::durability::continuous_backups::{until, until_shipped};
 use crate::support::command_line::Home;
 use crate::support::processes::Cluster;
@@ -41,6 +42,8 @@ pub(super) const CLUSTER_EVENTS: &[ClusterEvent] = &[
     ClusterEvent { name: "new member", run: replace_member },
     ClusterEvent { name: "recover", run: recover },
     ClusterEvent { name: "restart", run: restart },
+    ClusterEvent { name: "planned promotion", run: promote },
+    ClusterEvent { name: "forced promotion", run: promote_by_force },
 ];
 
 pub(super) const UPGRADE: &str = "upgrade";
@@ -148,6 +151,32 @@ fn restart(mut cluster: Cluster) -> (Cluster, String) {
     cluster.start_node(0);
     subject::wait_until_serving(&cluster);
     (cluster, String::new())
+}
+
+/// Makes the node the primary region, and returns a member of the standby region b.
+fn add_standby(cluster: &mut Cluster) -> usize {
+    cluster.stop(0);
+    cluster.set_options(0, &[OPTIONS, &["--region", "a"]].concat());
+    cluster.start_node(0);
+    regions::declare_primary(cluster, "a");
+    let standby = regions::join_region(cluster, "n2", "b");
+    regions::await_known_lag(cluster, standby);
+    standby
+}
+
+fn promote(mut cluster: Cluster) -> (Cluster, String) {
+    add_standby(&mut cluster);
+    let told = command(&Home::new(), &cluster, "promote b");
+    cluster.kill(0);
+    (cluster, told)
+}
+
+fn promote_by_force(mut cluster: Cluster) -> (Cluster, String) {
+    let standby = add_standby(&mut cluster);
+    cluster.kill(0);
+    let told = regions::force(&cluster, standby, "b").to_string();
+    subject::wait_until_serving(&cluster);
+    (cluster, told)
 }
 
 fn tar(option: &str, archive: &Path, directory: &Path) {

@@ -63,6 +63,7 @@ impl Proposal {
         let is_awaited = |member: &Member| match member.vote {
             Vote::Has => !voters.contains(&member.id),
             // It gets its vote only after the removal, so it must have its data before.
+            Vote::Waits if self.members.is_standby(member.id) => false,
             Vote::Waits => linked.contains(&member.id) && !with_data.contains(&member.id),
             Vote::Never => false,
         };

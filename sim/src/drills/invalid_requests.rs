@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use drey_core::internal;
+use drey_core::internal::regions::RegionChange;
 use drey_core::internal::replication::{ReplicationStep, Token};
 use drey_core::limits::{
     ADDRESS_BYTES_MAX, BATCH_BYTES_MAX, BATCH_OPS_MAX, BATCH_RANGES_MAX, ERROR_TEXT_BYTES_MAX, GRANTS_MAX,
@@ -28,7 +29,7 @@ pub(super) fn invalid_requests(client: &mut DrillClient<'_>) -> Result<(), Stop>
     invalid.push(Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write: rename }));
     invalid.extend(invalid_imports().map(|write| client.write(write.into())));
     let of_cluster = |write: internal::Write| Command { bucket: BucketName::DEFAULT, id: None, write: write.into() };
-    invalid.extend(invalid_backups().map(of_cluster).map(Operation::Write));
+    invalid.extend(invalid_backups().chain(invalid_regions()).map(of_cluster).map(Operation::Write));
     // These cannot have an id.
     let revoke = |name: String| system(SystemWrite::RevokeIdentity { name });
     invalid.extend([client.write(Write::OpenSession), revoke("a".into())].map(|write| keyed(write, "a", "b")));
@@ -154,6 +155,15 @@ fn invalid_backups() -> impl Iterator<Item = internal::Write> {
         [BackupChange::IntervalMs(0), BackupChange::Verified { destination: 0, at_ms: 1, failure: Some(long()) }];
     let settings = settings.into_iter().map(|setting| internal::Write::SetBackup { setting: setting.into() });
     settings.chain(changes.map(|change| internal::Write::ChangeBackup(change.into())))
+}
+
+fn invalid_regions() -> [internal::Write; 2] {
+    let member = drey_core::NodeId(1);
+    let changes = [
+        RegionChange::Place { member, region: "a b".to_owned() },
+        RegionChange::Promote { region: "a".to_owned(), voters: vec![member; 1 << 10], promotions: 0 },
+    ];
+    changes.map(|change| internal::Write::ChangeRegions(change.into()))
 }
 
 fn invalid_joins() -> impl Iterator<Item = SystemWrite> {

@@ -32,6 +32,11 @@ impl Node {
     /// Becomes the only member with its present state, as after `drey start --recover`. The node is
     /// stopped.
     pub fn continue_alone(&mut self) -> Result<(), String> {
+        self.recover_alone(false)
+    }
+
+    /// Like [`Node::continue_alone`]. With `fences`, this is a forced promotion of its region.
+    pub(crate) fn recover_alone(&mut self, fences: bool) -> Result<(), String> {
         let Some(membership) = self.membership.clone() else { return Err("there is no node".to_owned()) };
         let found = self.read_log()?;
         let (groups, founders, epoch) = (self.plan.groups, self.config(ShardId(0)).founders, membership.epoch + 1);
@@ -39,7 +44,7 @@ impl Node {
         let mut logs = BTreeMap::new();
         for group in all_groups(groups) {
             let log = found.groups.get(&group).cloned();
-            logs.insert(group, survivor.recover(group, log, &mut self.store)?.log);
+            logs.insert(group, survivor.recover_and_fence(group, log, &mut self.store, fences)?.log);
         }
         self.store.persist().map_err(|error| error.to_string())?;
         let (segment, bytes) = rewrite(CLUSTER, membership.id, found.next_epoch, &logs);

@@ -22,6 +22,7 @@ mod lost_stores;
 mod membership;
 mod outdated_members;
 mod quorum_loss;
+pub(crate) mod regions;
 mod removed_members;
 mod returning_leader;
 mod rolled_back_disks;

@@ -25,10 +25,7 @@ const PROGRESS: &str = "progress after a quorum was lost";
 /// they are lost. But no version may be used twice.
 pub(super) fn lost_quorum(world: &mut World, plan: &Plan, hosts: &[usize]) -> Result<(), Violation> {
     let rng = &mut Rng::stream(plan.seed, "trial", 1);
-    let agree = |world: &World| all_groups(plan.groups).all(|group| world.agrees(group));
-    let until_ms = world.now_ms() + AGREE_MS_MAX;
-    world.run_until(|world| agree(world) || world.now_ms() >= until_ms)?;
-    if !agree(world) {
+    if !await_agreement(world, plan)? {
         return Ok(());
     }
     let mut hosts = hosts.to_vec();
@@ -47,14 +44,34 @@ pub(super) fn lost_quorum(world: &mut World, plan: &Plan, hosts: &[usize]) -> Re
     world.stop(&hosts);
     away.iter().for_each(|&host| world.isolate(host, false));
 
+    let unconfirmed: Vec<usize> = if has_confirmed { Vec::new() } else { (first..last).collect() };
+    continue_without(world, survivor, lost, (first..last, &unconfirmed), false)
+}
+
+/// Returns whether all members get the same state of each group in time.
+pub(super) fn await_agreement(world: &mut World, plan: &Plan) -> Result<bool, Violation> {
+    let agree = |world: &World| all_groups(plan.groups).all(|group| world.agrees(group));
+    let until_ms = world.now_ms() + AGREE_MS_MAX;
+    world.run_until(|world| agree(world) || world.now_ms() >= until_ms)?;
+    Ok(agree(world))
+}
+
+/// Lets a stopped survivor continue alone, and the `lost` hosts join it. It must have the latest `objects`, except for
+/// those that `may_be_lost`. With `fences`, this is a forced promotion.
+pub(super) fn continue_without(
+    world: &mut World,
+    survivor: usize,
+    lost: &[usize],
+    (objects, may_be_lost): (std::ops::Range<usize>, &[usize]),
+    fences: bool,
+) -> Result<(), Violation> {
+    let last = objects.end;
     let before = highest_versions(world, 0..last);
-    if !has_confirmed {
-        world.clients.borrow_mut().mark_unknown(first..last);
-    }
-    let continued = world.continue_alone(survivor, lost);
+    may_be_lost.iter().for_each(|&object| world.clients.borrow_mut().mark_unknown(object..object + 1));
+    let continued = world.recover(survivor, lost, fences);
     continued.map_err(|seen| Violation::new("a survivor can continue alone", seen))?;
     world.start(&[survivor]);
-    for object in first..last {
+    for object in objects {
         world.clients.borrow_mut().add_task(Task::Read(ObjectId(object), Some(survivor)));
     }
     add_puts(world, [survivor].into_iter());
@@ -64,14 +81,14 @@ pub(super) fn lost_quorum(world: &mut World, plan: &Plan, hosts: &[usize]) -> Re
         let highest = before.get(&group).copied().unwrap_or_default();
         if version <= highest {
             let seen = format!("group {group}: version {version} after {highest}, which the lost members gave out");
-            return Err(Violation::new("versions never fall", seen));
+            return Err(Violation::new("new versions exceed those of the lost members", seen));
         }
     }
     for &host in lost {
         world.begin_join(host);
         await_membership(world)?;
     }
-    add_puts(world, hosts.iter().copied());
+    add_puts(world, [survivor].iter().chain(lost).copied());
     finish_tasks(world, PROGRESS, PROGRESS_MS_MAX)
 }
 

@@ -113,6 +113,16 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::UnsteadyLeaderStays, "a leader whose links keep failing is replaced", 37),
     (ExtraMutation::LinksNotRelayed, "a node that reaches a quorum and has caught up is ready", 27),
     (ExtraMutation::ReadJoinsAskedBatch, "a read uses no view that was requested before it arrived", 0),
+    (ExtraMutation::LeaderNeedsStandby, "a standby member never delays a write", 309),
+    (ExtraMutation::NobodyIsDemoted, "a planned promotion completes once its faults have ended", 309),
+    (
+        ExtraMutation::LagIgnoresAnswers,
+        "a standby has every write that was acknowledged before the time that it states",
+        310,
+    ),
+    (ExtraMutation::QuorumIgnoresFence, "a node of the former region stops when it hears of a forced promotion", 310),
+    (ExtraMutation::StandbyNeedsNoQuorum, "a standby member is not ready without a quorum", 309),
+    (ExtraMutation::PromotionKeepsVersions, "new versions exceed those of the lost members", 310),
 ];
 
 /// A planted bug with a mutation of either type.

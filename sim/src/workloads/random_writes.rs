@@ -73,7 +73,8 @@ fn is_of_operator(command: &Command) -> bool {
         Write::System(write) => {
             !matches!(write, SystemWrite::CreateIdentity { .. } | SystemWrite::RevokeIdentity { .. })
         }
-        write => matches!(write, Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::OpenSession),
+        Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeRegions(_) | Write::OpenSession => true,
+        _ => false,
     }
 }
 

@@ -8,7 +8,7 @@ use drey_core::internal::sorted::IndirectSort;
 use drey_core::placement::all_groups;
 use drey_core::system::{Members, Vote};
 use drey_core::wire::format::FORMAT_WITH_READ_REPLICAS;
-use drey_core::{GroupId, NodeId};
+use drey_core::{GroupId, LogIndex, NodeId};
 
 use super::World;
 use crate::checkers::Violation;
@@ -43,6 +43,16 @@ impl World {
         self.nodes[leader - 1].borrow().process.as_ref()?.caught_up_learner(group)
     }
 
+    /// Returns the last entry of a group that the node on a host has applied.
+    pub(crate) fn applied(&self, host: usize, group: GroupId) -> Option<LogIndex> {
+        Some(LogIndex(self.nodes[host - 1].borrow().process.as_ref()?.configuration(group).0))
+    }
+
+    /// Returns the time before which the standby member on a host claims to have all acknowledged writes.
+    pub(crate) fn complete_until_ms(&self, host: usize) -> Option<u64> {
+        self.nodes[host - 1].borrow_mut().process.as_mut()?.complete_until_ms(self.now_ms())
+    }
+
     /// Returns a host without a member.
     pub fn spare_host(&self) -> Option<usize> {
         let members = self.member_hosts();
@@ -69,7 +79,7 @@ impl World {
         voters.map(|member| member.id).collect()
     }
 
-    fn latest_members(&self) -> Option<Arc<Members>> {
+    pub(crate) fn latest_members(&self) -> Option<Arc<Members>> {
         let shared = self.shared.borrow();
         shared.exchange.members.values().max_by_key(|members| members.changes()).cloned()
     }
@@ -96,8 +106,10 @@ impl World {
         members.indirect_sort();
         let voters = self.voters();
         let replicas: Vec<NodeId> = members.iter().copied().filter(|member| !voters.contains(member)).collect();
-        let never_votes =
-            |id| self.latest_members().is_some_and(|known| known.get(id).is_some_and(|it| it.vote == Vote::Never));
+        let never_votes = |id| {
+            let latest = self.latest_members();
+            latest.is_some_and(|known| known.is_standby(id) || known.get(id).is_some_and(|it| it.vote == Vote::Never))
+        };
         let may_vote = members.iter().filter(|member| !never_votes(**member)).count();
         if voters.len() < may_vote.min(self.plan.voters_max) {
             return false;

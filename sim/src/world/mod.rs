@@ -70,7 +70,7 @@ pub struct World {
     /// Whether faults happen.
     has_faults: Rc<Cell<bool>>,
     /// The cluster's epoch: how often it was recovered from a lost quorum.
-    epoch: u64,
+    pub(crate) epoch: u64,
 }
 
 impl World {

@@ -8,9 +8,14 @@ use crate::faults::Fault;
 impl World {
     /// Deletes the members on the hosts `lost`, and makes the stopped `survivor` the only member.
     pub fn continue_alone(&mut self, survivor: usize, lost: &[usize]) -> Result<(), String> {
+        self.recover(survivor, lost, false)
+    }
+
+    /// Like [`World::continue_alone`]. With `fences`, this is a forced promotion of the survivor's region.
+    pub(crate) fn recover(&mut self, survivor: usize, lost: &[usize], fences: bool) -> Result<(), String> {
         lost.iter().for_each(|&host| self.retire(host, Power::Spare));
         let mut node = self.nodes[survivor - 1].borrow_mut();
-        node.continue_alone()?;
+        node.recover_alone(fences)?;
         self.epoch += 1;
         let mut shared = self.shared.borrow_mut();
         shared.cluster_checker.begin_epoch();

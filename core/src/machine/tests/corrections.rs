@@ -20,7 +20,7 @@ impl Replica {
     }
 
     fn recover(&mut self) {
-        let writes = self.machine.continue_alone(NodeId(1), self.machine.epoch() + 1).unwrap();
+        let writes = self.machine.continue_alone(NodeId(1), self.machine.epoch() + 1, false).unwrap();
         self.store.write(writes).unwrap();
     }
 

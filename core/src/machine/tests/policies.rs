@@ -176,6 +176,7 @@ fn writes_without_keys() -> Vec<(Write, Needs, RefusedBy, &'static str)> {
         Write::System(SystemWrite::Leave { member: NodeId(2) }),
         Write::SetBackup { setting: Box::new(backup) },
         Write::ChangeBackup(Box::new(BackupChange::IntervalMs(1_000))),
+        Write::ChangeRegions(Box::new(crate::system::regions::RegionChange::PromoteAll { promotions: 0 })),
         Write::ChangeAccess(Box::<AccessChange>::default()),
     ];
     let of_leases = |write| Write::Keyspace(write);
@@ -291,6 +292,7 @@ fn the_table_has_every_kind_of_write() {
         Protect { .. },
         SetBackup { .. },
         ChangeBackup(_),
+        ChangeRegions(_),
         ChangeAccess(_),
         SetLimits(_),
         Evict { .. },

@@ -32,6 +32,7 @@ tagged! {
         14: ChangeAccess(change),
         15: SetLimits(change),
         16: Evict { step, bytes },
+        17: ChangeRegions(change),
     }
 }
 

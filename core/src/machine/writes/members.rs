@@ -18,6 +18,7 @@ use crate::operation::typed::Reply;
 use crate::placement::all_groups;
 use crate::system::Identity;
 use crate::system::access::{AccessChange, RecordName};
+use crate::system::regions::RegionChange;
 use crate::system::{Members, SystemWrite};
 use crate::types::NodeId;
 use crate::types::Version;
@@ -83,6 +84,12 @@ impl Applier<'_> {
         let applied = !changed.is_empty() || change.restored_names().is_some();
         let reply = Reply::Put { applied, version: Version(members.changes()), previous: None };
         self.store_members(NodeId(0), members).and(Ok(reply))
+    }
+
+    pub(super) fn change_regions(&mut self, change: &RegionChange) -> Outcome {
+        let mut members = self.copy_members()?;
+        members.change_regions(change)?;
+        self.store_members(NodeId(0), members)
     }
 
     fn store_record(&mut self, members: &Members, name: &RecordName) {

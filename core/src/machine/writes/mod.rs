@@ -198,7 +198,8 @@ impl Command {
             | Write::ChangeAccess(_)
             | Write::SetLimits(_)
             | Write::Evict { .. }
-            | Write::ChangeBackup(_)) => {
+            | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)) => {
                 extended::encode(write, out);
                 EXTENDED
             }
@@ -296,6 +297,7 @@ impl Write {
             Write::Replicate { token, step } => super::imports::validate(*token, step),
             Write::SetBackup { setting } => setting.validate(),
             Write::ChangeBackup(change) => change.validate(),
+            Write::ChangeRegions(change) => change.validate(),
         }
     }
 
@@ -414,6 +416,7 @@ impl Applier<'_> {
             Write::Replicate { token, step } => self.replicate(name, *token, step),
             Write::SetBackup { setting } => self.edit_members(|members| members.set_backup(setting)),
             Write::ChangeBackup(change) => self.edit_members(|members| members.change_backup(change)),
+            Write::ChangeRegions(change) => self.change_regions(change),
             Write::ChangeAccess(change) => self.change_access(change),
             Write::SetLimits(change) => self.set_limits(name, change),
             Write::Evict { step, bytes } => self.evict(name, *step, *bytes),

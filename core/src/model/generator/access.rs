@@ -8,6 +8,7 @@ use crate::system::access::{
     AccessChange, Buckets, ClaimRule, Home, Issuer, KeyGrant, KeySource, Level, Record, RecordName, Residence, Role,
     User,
 };
+use crate::system::regions::RegionChange;
 use crate::system::{BackupChange, BackupSetting, Grant, Identities, Identity, Members, Permission, SystemWrite};
 use crate::types::{GroupId, Incarnation, NodeId};
 
@@ -18,8 +19,9 @@ const BUCKETS: [&str; 6] = ["one", "other", "o*", "etcd", "e*", "*"];
 impl Generator<'_> {
     pub(super) fn system_write(&self) -> Write {
         let members = self.judge.machine.members().cloned().unwrap_or_default();
-        match self.dice.below(12) {
+        match self.dice.below(14) {
             0..=3 => Write::System(self.membership_write(&members)),
+            12 | 13 => Write::ChangeRegions(Box::new(self.region_change(&members))),
             4 => self.backup_write(&members),
             _ => self.access_write(&members),
         }
@@ -152,6 +154,22 @@ impl Generator<'_> {
             6 | 7 => SystemWrite::Leave { member },
             8 | 9 => SystemWrite::RaiseFormat { format: self.judge.model.format.max(members.format()), changes },
             _ => SystemWrite::Left { member, group: GroupId(self.dice.below(2) as u32) },
+        }
+    }
+
+    fn region_change(&self, members: &Members) -> RegionChange {
+        let region = self.dice.pick(&["a", "a", "b"]).to_owned();
+        let ids = || members.iter().map(|member| member.id);
+        let promotions = self.about(members.regions().promotions);
+        match self.dice.below(8) {
+            0..=4 => {
+                let member = self.dice.pick_any(ids().chain([NodeId(u64::MAX)])).unwrap_or(NodeId(0));
+                RegionChange::Place { member, region }
+            }
+            5 | 6 => {
+                RegionChange::Promote { region, voters: ids().filter(|_| !self.dice.one_in(4)).collect(), promotions }
+            }
+            _ => RegionChange::PromoteAll { promotions },
         }
     }
 

@@ -11,6 +11,7 @@ mod ids;
 mod imports;
 mod keys;
 mod leases;
+mod regions;
 mod replay;
 mod sweeps;
 mod system;

@@ -26,7 +26,7 @@ const MANY_RECORDS: usize = 20;
 pub(crate) const FORMER_USERS: [&str; 2] = ["former-1", "former-2"];
 
 /// The member that the reply names if the write concerns none.
-const NO_MEMBER: NodeId = NodeId(0);
+pub(super) const NO_MEMBER: NodeId = NodeId(0);
 
 impl Model {
     /// Applies a change, which takes a version if it has changed anything.
@@ -165,6 +165,7 @@ impl Cluster {
         let Some(groups) = self.members.get_mut(&id).and_then(|member| member.leaving.as_mut()) else { return };
         groups.remove(&group);
         if groups.is_empty() {
+            self.regions.remove(&id);
             self.removed.extend(self.members.remove(&id).and_then(|member| member.incarnation));
             self.removed = self.removed.skip(self.removed.len().saturating_sub(REMOVED_MEMBERS_MAX));
         }

@@ -1,6 +1,7 @@
 //! The table of all writes. No match here has a default arm, so a new write does not compile without
 //! its meaning.
 
+use super::system::NO_MEMBER;
 use super::{Expected, Model};
 use crate::collection::write::Step;
 use crate::internal::{Command, Reply, Write};
@@ -91,6 +92,9 @@ impl Model {
             Write::ChangeBackup(change) => {
                 return self.change_cluster(answer, |cluster, _| Ok(cluster.change_backup(change)));
             }
+            Write::ChangeRegions(change) => {
+                return self.change_cluster(answer, |cluster, _| cluster.change_regions(change).and(Ok(NO_MEMBER)));
+            }
             Write::ChangeAccess(change) => self.change_access(change, answer)?,
         };
         Ok(Expected::Reply(reply))
@@ -154,7 +158,11 @@ impl Model {
         let follows_etcd = self.import_of_keyspace(name).is_some();
         let is_allowed = match write {
             Write::DropBucket { .. } | Write::Protect { .. } | Write::OpenSession => true,
-            Write::System(_) | Write::SetBackup { .. } | Write::ChangeBackup(_) | Write::ChangeAccess(_) => true,
+            Write::System(_)
+            | Write::SetBackup { .. }
+            | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)
+            | Write::ChangeAccess(_) => true,
             Write::SetLimits(change) => change.default_ttl_ms.flatten().is_none(),
             Write::Keyspace(KeyspaceWrite::Import { .. }) => follows_etcd,
             Write::Replicate { .. }
@@ -226,6 +234,7 @@ impl Model {
             | Write::System(_)
             | Write::SetBackup { .. }
             | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)
             | Write::ChangeAccess(_) => {}
         }
         ranges.retain(|range| range.only_key().is_none());

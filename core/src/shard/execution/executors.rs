@@ -189,6 +189,7 @@ impl Shard {
             Write::System(_)
             | Write::SetBackup { .. }
             | Write::ChangeBackup(_)
+            | Write::ChangeRegions(_)
             | Write::ChangeAccess(_)
             | Write::OpenSession
             | Write::SkipVersions { .. } => false,

@@ -28,12 +28,25 @@
 {{- end }}
 {{- end }}
 
+{{- with .Values.region }}
+{{- if and .advertise (not (contains "$(DREY_NAME)" .advertise)) }}
+{{- fail "region.advertise needs $(DREY_NAME), because each pod must have an address of its own" }}
+{{- end }}
+{{- if and .join (not (and .name $.Values.clusterSecret.existingSecret)) }}
+{{- fail "region.join needs region.name, and the cluster's secret in clusterSecret.existingSecret" }}
+{{- end }}
+{{- /* A pod that has the name of a member in another region would replace that member while it is down. */}}
+{{- if and .join $.Release.IsInstall (not (hasSuffix (printf "-%s" (.name | lower | replace "_" "-")) $name)) }}
+{{- fail (printf "each member needs a name of its own: call this release drey-%s" (.name | lower | replace "_" "-")) }}
+{{- end }}
+{{- end }}
+
 {{- $ports := compact (list 9000 (int .Values.metrics.port) (int .Values.redis.sentinel.port) (int .Values.redis.cluster.port)) }}
 {{- if ne (len $ports) (len (uniq $ports)) }}
 {{- fail "metrics.port, redis.sentinel.port and redis.cluster.port must differ from each other, and from 9000" }}
 {{- end }}
 
-{{- $own := "^(name|listen|advertise|(data|log)-dir|initial-members|join|replace-lost|non-voting|recover|memory|metrics-port|(cluster-secret|admin-token|tls|redis|sentinel).*)$" }}
+{{- $own := "^(name|listen|advertise|(data|log)-dir|initial-members|join|region|rejoin|replace-lost|non-voting|recover|memory|metrics-port|(cluster-secret|admin-token|tls|redis|sentinel).*)$" }}
 {{- range $setting, $_ := .Values.settings }}
 {{- if regexMatch $own $setting }}
 {{- fail (printf "settings.%s is not allowed: the chart decides it, from its other values" $setting) }}

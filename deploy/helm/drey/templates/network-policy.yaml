@@ -1,6 +1,7 @@
 {{- if (.Values.networkPolicy).enabled }}
 {{- $policy := .Values.networkPolicy }}
 {{- $release := dict "matchLabels" (include "drey.labels" . | fromYaml) }}
+{{- $members := prepend ($policy.members | default list) (dict "podSelector" $release) }}
 {{- /* An empty list of peers would admit everybody. */}}
 {{- $namespace := list (dict "podSelector" dict) }}
 apiVersion: networking.k8s.io/v1
@@ -13,7 +14,7 @@ spec:
   policyTypes: [Ingress{{ if $policy.egress }}, Egress{{ end }}]
   ingress:
     # Members and hooks.
-    - from: [{podSelector: {{ toJson $release }}}]
+    - from: {{ toJson $members }}
       ports: [{port: 9000}]
     - from: {{ $policy.clients | default $namespace | toJson }}
       ports:
@@ -26,7 +27,7 @@ spec:
     {{- end }}
   {{- with $policy.egress }}
   egress:
-    - to: [{podSelector: {{ toJson $release }}}]
+    - to: {{ toJson $members }}
       ports: [{port: 9000}]
     - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}]
     {{- range . }}

@@ -32,3 +32,23 @@ spec:
     {{- with .Values.metrics.port }}
     - {name: metrics, port: {{ . }}}
     {{- end }}
+{{- with (.Values.region).podServices }}
+{{- $services := . }}
+{{- range $ordinal := until (empty .type | ternary 0 (int $.Values.replicas)) }}
+{{- $pod := printf "%s-%d" $name $ordinal }}
+{{- $annotations := $services.annotations | default dict | toJson | replace "$(DREY_NAME)" $pod | fromJson }}
+---
+# Other regions reach one node here, also before it is ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: {{ $pod }}
+  {{- include "drey.metadata" (dict "root" $ "annotations" $annotations) | nindent 2 }}
+spec:
+  type: {{ $services.type }}
+  publishNotReadyAddresses: true
+  {{- include "drey.ipFamilies" $ }}
+  selector: {statefulset.kubernetes.io/pod-name: {{ $pod }}}
+  ports: [{name: drey, port: 9000}]
+{{- end }}
+{{- end }}

@@ -1,8 +1,11 @@
 {{- $name := include "drey.name" . }}
 {{- $redis := .Values.redis }}
+{{- $region := .Values.region | default dict }}
 {{- $secrets := dict "cluster" (include "drey.clusterSecret" .) "admin" (include "drey.adminSecret" .) }}
 {{- $settings := dict
-  "advertise" (printf "$(DREY_NAME).%s:9000" (include "drey.domain" .))
+  "advertise" ($region.advertise | default (printf "$(DREY_NAME).%s:9000" (include "drey.domain" .)))
+  "region" $region.name
+  "rejoin" $region.rejoin
   "listen" (and .Values.ipv6 "[::]:9000")
   "replace-lost" true
   "cluster-secret-file" "/run/secrets/drey/cluster/secret"
@@ -34,6 +37,12 @@
 {{- end }}
 {{- /* Only a new cluster takes this option, so founding.yaml has it. */}}
 {{- $_ := unset $settings "groups" }}
+{{- /* These override both ConfigMaps. An empty variable counts as unset. */}}
+{{- with $region.join }}
+{{- $_ := set $settings "join" (append . (include "drey.seeds" $) | join ",") }}
+{{- $_ := set $settings "initial-members" "" }}
+{{- $_ := set $settings "groups" "" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:

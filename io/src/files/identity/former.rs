@@ -70,5 +70,7 @@ pub(crate) fn delete(data_dir: &Path, log_dir: &Path) -> Result<(), IdentityErro
     for file in [IDENTITY_FILE, PEERS_FILE, JOINING_FILE, MEMBERS_FILE, ADDRESS_FILE] {
         json_file::remove(&data_dir.join(file))?;
     }
-    json_file::remove(&log_dir.join(LOG_OWNER_FILE))
+    json_file::remove(&log_dir.join(LOG_OWNER_FILE))?;
+    // The fence goes last, so that no crash leaves the former identity without it.
+    json_file::remove(&data_dir.join(super::fence::FENCE_FILE))
 }

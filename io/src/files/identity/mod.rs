@@ -6,6 +6,7 @@
 
 mod data_dir;
 mod error;
+pub(crate) mod fence;
 #[cfg(feature = "join")]
 pub(crate) mod former;
 pub(crate) mod json_file;

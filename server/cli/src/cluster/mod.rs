@@ -1,6 +1,7 @@
 //! Declares the commands about nodes and members, and implements those that change the cluster.
 
 pub(crate) mod can_stop;
+pub(crate) mod promote;
 pub(crate) mod status;
 mod survey;
 mod verdict;
@@ -273,6 +274,10 @@ pub(crate) async fn transfer(context: &mut Context, args: &TransferArgs) -> Resu
         Failure::new(Exit::NotFound, &what, "there is no member of this name", context.suggest("cluster"))
     })?;
     let id = transferee.id;
+    if transferee.is_standby {
+        let why = "it is a standby member, and only the primary region leads";
+        return Err(Failure::new(Exit::Refused, &what, why, context.suggest("promote REGION")));
+    }
     if transferee.role() != Role::Voter {
         let why = "it is not a voter in all groups: it is a read replica, still catching up, or leaving";
         return Err(Failure::new(Exit::Refused, &what, why, context.suggest("cluster")));

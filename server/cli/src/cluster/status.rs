@@ -5,6 +5,7 @@ use drey_core::internal::sorted::IndirectSort;
 use drey_service::internal::findings_of_cluster;
 use drey_service::json::copies::{CopyView, WithCopies};
 use drey_service::json::former_names::WithFormerNames;
+use drey_service::json::regions::RegionView;
 use drey_service::json::status::{ClusterView, GroupView, LimitView, MemberView, Metadata, cluster_view, node_view};
 use drey_service::text::duration;
 use drey_service::text::numbers::format_bytes;
@@ -80,7 +81,8 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
     }
     let survey = Survey::around(status(context, "cannot show the cluster").await?, &context.client).await;
     let status = merged(&survey);
-    let cluster = WithCopies::of(cluster_view(&status), &status);
+    let mut cluster = WithCopies::of(cluster_view(&status), &status);
+    cluster.regions = RegionView::all_of(&status, &survey.others);
     let view = &cluster.view;
     let fails = |finding: &&Finding| accepted.is_some_and(|accepted| !accepted.contains(&finding.kind));
     let verdict =
@@ -100,6 +102,13 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
     let mut troubles = describe_groups(&view.groups);
     if let Some(lost) = view.members.iter().find(|member| !member.reachable) {
         troubles.push(format!("try: check the network of {}, or start it again", lost.name));
+        let own = status.members.iter().find(|member| member.id == status.node);
+        if let Some(own) =
+            own.filter(|own| status.standby.is_some() && !own.region.is_empty() && exit == Exit::Unavailable)
+        {
+            let promote = context.suggest(&printable(format!("promote {} --force", own.region).as_bytes()));
+            troubles.push(format!("     if the other region is lost: {promote}"));
+        }
         // A member can only be removed by a quorum.
         if exit != Exit::Unavailable {
             troubles
@@ -108,12 +117,15 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
     }
     let copies = &cluster.copies[..cluster.copies.len().min(COPIES_SHOWN_MAX)];
     let copy_lines = if copies.is_empty() { 0 } else { copies.len() + 4 };
-    let other_lines = FIXED_LINES + view.members.len() + troubles.len() + copy_lines;
+    let other_lines = FIXED_LINES + cluster.regions.len() + view.members.len() + troubles.len() + copy_lines;
     show_findings(context, &status.findings, SCREEN_LINES.saturating_sub(other_lines))?;
     context.output.line(&format!("cluster {}, seen from {}", view.cluster, view.seen_by))?;
     context.output.line(&describe_format(view))?;
     if let Some(backup) = &cluster.backup {
         context.output.line(&printable(format!("the backup in {} {}", backup.place, backup.describe()).as_bytes()))?;
+    }
+    for region in &cluster.regions {
+        context.output.line(&printable(region.describe().as_bytes()))?;
     }
     context.output.line("")?;
     let row = |member: &MemberView<'_>| {

@@ -12,6 +12,7 @@ pub(crate) mod failover;
 pub(crate) mod other_systems;
 pub(crate) mod parse;
 pub(crate) mod paths;
+pub(crate) mod regions;
 mod security;
 pub(crate) mod settings;
 pub(crate) mod start;

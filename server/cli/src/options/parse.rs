@@ -56,7 +56,8 @@ pub fn command_groups(drey: &Command) -> Vec<(&'static str, Vec<String>)> {
         ("History", names::<HistoryCommand>()),
         (
             "Cluster",
-            [names::<ClusterCommand>(), words(&["role", "issuer", "tenant", "admit", "context", "bench"])].concat(),
+            [names::<ClusterCommand>(), words(&["role", "issuer", "tenant", "admit", "promote", "context", "bench"])]
+                .concat(),
         ),
         ("Live", [names::<LiveCommand>(), names::<LoadCommand>()].concat()),
         ("Backups", words(&["backup", "snapshot"])),

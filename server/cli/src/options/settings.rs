@@ -11,7 +11,6 @@ use drey_core::internal::LEADER_PRIORITY_DEFAULT;
 use drey_service::internal::consul::DEFAULT_DATACENTER;
 use drey_service::internal::{AccessSettings, EtcdLimits, SCRIPT_TIME_DEFAULT};
 
-use super::address;
 use super::etcd_limits::{REQUEST_BYTES, TXN_OPS, parse_bytes, parse_ops};
 use super::failover::FailoverArgs;
 use super::security::{
@@ -19,6 +18,7 @@ use super::security::{
     parse_login_ttl,
 };
 use super::start::{CONSUL_DATACENTER, LEADER_PRIORITY, MAX_SCRIPT_TIME, METRICS_PORT, StartArgs, parse_script_time};
+use super::{address, regions};
 use crate::config::Origin;
 
 /// The options of `drey start`.
@@ -34,6 +34,10 @@ pub struct Settings {
     pub metrics_port: Option<u16>,
     /// `--leader-priority`.
     pub leader_priority: u8,
+    /// `--region`.
+    pub region: Option<String>,
+    /// `--rejoin`.
+    pub rejoins: bool,
     /// Those for Sentinel and Redis Cluster.
     pub failover: FailoverArgs,
     /// Those that raise the limits of etcd's API.
@@ -60,6 +64,8 @@ impl From<StartArgs> for Settings {
             max_script_time: args.value(MAX_SCRIPT_TIME, parse_script_time).unwrap_or(SCRIPT_TIME_DEFAULT),
             metrics_port: port(METRICS_PORT),
             leader_priority: args.value(LEADER_PRIORITY, str::parse).unwrap_or(LEADER_PRIORITY_DEFAULT),
+            region: args.value(regions::REGION, regions::parse),
+            rejoins: args.value(regions::REJOIN, str::parse).unwrap_or(false),
             failover: FailoverArgs {
                 advertise: address("redis-advertise"),
                 cluster_port: port("redis-cluster-port"),

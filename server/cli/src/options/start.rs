@@ -20,7 +20,7 @@ use crate::config::Origins;
 
 /// The options of a node.
 #[derive(Debug, Clone, Args)]
-#[command(arg = memory_option(), arg = max_script_time_option(), arg = metrics_port_option(), arg = consul_datacenter_option(), args = super::failover::options(), args = super::etcd_limits::options(), args = super::security::options())]
+#[command(arg = memory_option(), arg = max_script_time_option(), arg = metrics_port_option(), arg = consul_datacenter_option(), args = super::regions::options(), args = super::failover::options(), args = super::etcd_limits::options(), args = super::security::options())]
 pub struct StartArgs {
     /// Configuration file in TOML or YAML; options and variables override it
     #[arg(long, env = "DREY_CONFIG", value_name = "FILE", hide_env_values = true)]

@@ -245,6 +245,22 @@ impl Client {
         self.call(Kind::LocalRead, None, request).await.map(drop)
     }
 
+    /// Makes a region the only one that votes, or proposes a member for its forced promotion.
+    ///
+    /// # Errors
+    /// [`Code::NotFound`] for an unknown region, [`Code::Refused`] for one with too few members, and the errors of every write
+    /// (see [`Client`]).
+    pub async fn promote(&self, request: crate::proto::PromoteRequest) -> Result<crate::proto::PromoteResponse, Error> {
+        let is_repeatable = !request.force || request.member.is_empty();
+        self.call(if is_repeatable { Kind::RepeatableWrite } else { Kind::Write }, None, request).await
+    }
+
+    #[doc(hidden)]
+    pub async fn claim_promotion(&self, member: &str) -> Result<(), Error> {
+        let request = crate::proto::ClaimPromotionRequest { member: member.to_owned() };
+        self.call(Kind::LocalRead, None, request).await.map(drop)
+    }
+
     /// Tells the node that serves the call to read its configuration file again. Returns the
     /// settings that have changed.
     ///

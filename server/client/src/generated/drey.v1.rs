@@ -1244,6 +1244,12 @@ pub struct Member {
     /// The id of the member through which the node that answers reaches this one. 0 if it has a direct link, or none.
     #[prost(uint64, tag = "11")]
     pub relayed_by: u64,
+    /// Empty if the member has named none.
+    #[prost(string, tag = "12")]
+    pub region: ::prost::alloc::string::String,
+    /// Whether the member is outside of the primary region. Its role is then READ_REPLICA.
+    #[prost(bool, tag = "13")]
+    pub is_standby: bool,
 }
 /// Nested message and enum types in `Member`.
 pub mod member {
@@ -1291,6 +1297,71 @@ pub mod member {
         }
     }
 }
+/// What a forced promotion of one member would keep.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct StandbyStatus {
+    /// The member has all writes that were acknowledged longer ago than this. Missing if it does not know.
+    #[prost(uint64, optional, tag = "1")]
+    pub lag_ms: ::core::option::Option<u64>,
+    /// The time of the latest write that it has, in milliseconds since 1970.
+    #[prost(uint64, tag = "2")]
+    pub last_write_ms: u64,
+    /// Whether it lacks the data of a group altogether, so that it cannot be promoted by force.
+    #[prost(bool, tag = "3")]
+    pub is_incomplete: bool,
+    /// Whether it may still reach a quorum with voters of another region.
+    #[prost(bool, tag = "4")]
+    pub reaches_quorum: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteRequest {
+    #[prost(string, tag = "1")]
+    pub region: ::prost::alloc::string::String,
+    /// In place of a region: the members of all regions vote again.
+    #[prost(bool, tag = "2")]
+    pub all: bool,
+    /// Gives up all other members, and the writes that only they have. It is refused while a quorum can be reached.
+    #[prost(bool, tag = "3")]
+    pub force: bool,
+    /// With `force`: the member that continues. Without a name, the call changes nothing, and only proposes one.
+    #[prost(string, tag = "4")]
+    pub member: ::prost::alloc::string::String,
+    /// With `force`: also if half of the region or more does not answer. If one of those was promoted, two clusters serve.
+    #[prost(bool, tag = "5")]
+    pub minority: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PromoteResponse {
+    /// Why a planned promotion has not begun yet, in one sentence for each member. Call again.
+    #[prost(string, repeated, tag = "1")]
+    pub waits_for: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The promotion is in all lists of members that have had so many changes: see `StatusResponse.member_changes`.
+    #[prost(uint64, tag = "2")]
+    pub member_changes: u64,
+    /// With `force`: the member that continues, and what it has.
+    #[prost(string, tag = "3")]
+    pub member: ::prost::alloc::string::String,
+    #[prost(message, optional, tag = "4")]
+    pub standby: ::core::option::Option<StandbyStatus>,
+    /// With `force`: writes that were acknowledged after this time may be lost, in milliseconds since 1970. Missing if the
+    /// lag is unknown.
+    #[prost(uint64, optional, tag = "5")]
+    pub complete_until_ms: ::core::option::Option<u64>,
+    /// With `force`: the other members of the region that answer. They rejoin by themselves.
+    #[prost(string, repeated, tag = "6")]
+    pub rejoining: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// With `force`: the members of the region that do not answer. They rejoin when they return.
+    #[prost(string, repeated, tag = "7")]
+    pub silent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimPromotionRequest {
+    /// The member that is about to be promoted by force.
+    #[prost(string, tag = "1")]
+    pub member: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimPromotionResponse {}
 /// A Raft group, as the node that answers sees it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupStatus {
@@ -1446,6 +1517,15 @@ pub struct StatusResponse {
     /// Whether the write of `probe_disk` has not finished within a second.
     #[prost(bool, tag = "27")]
     pub disk_hangs: bool,
+    /// The only region whose members vote. Empty if regions do not matter for votes.
+    #[prost(string, tag = "28")]
+    pub primary_region: ::prost::alloc::string::String,
+    /// Missing unless this node is a standby member, or its region is being promoted.
+    #[prost(message, optional, tag = "29")]
+    pub standby: ::core::option::Option<StandbyStatus>,
+    /// It grows with each recovery from a lost quorum, and with each forced promotion.
+    #[prost(uint64, tag = "30")]
+    pub epoch: u64,
 }
 /// Something that needs an operator's attention.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3540,6 +3620,53 @@ pub mod cluster_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("drey.v1.Cluster", "TransferLeader"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Makes a region the only one that votes. `Status` shows when all groups have followed.
+        pub async fn promote(
+            &mut self,
+            request: impl tonic::IntoRequest<super::PromoteRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::PromoteResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static("/drey.v1.Cluster/Promote");
+            let mut req = request.into_request();
+            req.extensions_mut().insert(GrpcMethod::new("drey.v1.Cluster", "Promote"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Members call this on each other, so that of two forced promotions at once only one proceeds.
+        pub async fn claim_promotion(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ClaimPromotionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ClaimPromotionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/drey.v1.Cluster/ClaimPromotion",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("drey.v1.Cluster", "ClaimPromotion"));
             self.inner.unary(req, path, codec).await
         }
         /// Lets somebody use the cluster. Once there is a token, all calls need one.

@@ -27,6 +27,8 @@ unary!("/drey.v1.Cluster/Join", JoinRequest, JoinResponse);
 unary!("/drey.v1.Cluster/Invite", InviteRequest, InviteResponse);
 unary!("/drey.v1.Cluster/Remove", RemoveRequest, RemoveResponse);
 unary!("/drey.v1.Cluster/TransferLeader", TransferLeaderRequest, TransferLeaderResponse);
+unary!("/drey.v1.Cluster/Promote", PromoteRequest, PromoteResponse);
+unary!("/drey.v1.Cluster/ClaimPromotion", ClaimPromotionRequest, ClaimPromotionResponse);
 unary!("/drey.v1.Cluster/CreateToken", CreateTokenRequest, CreateTokenResponse);
 unary!("/drey.v1.Cluster/ListTokens", ListTokensRequest, ListTokensResponse);
 unary!("/drey.v1.Cluster/RevokeToken", RevokeTokenRequest, RevokeTokenResponse);

@@ -136,6 +136,7 @@ impl Majority {
         let is_member = members.get(node.node_id()).is_some_and(|member| member.leaving.is_none());
         let mut state = shared.failover.state();
         state.naming.own = place_of(node, &state.settings);
+        state.naming.is_standby = members.is_standby(node.node_id());
         state.naming.keep_only(|id| members.get(NodeId(id)).is_some());
         let is_unfit = is_cut_off || state.is_stopping || !is_member || !self.has_been_ready;
         state.naming.is_last_resort = !is_unfit && is_stalled(node);

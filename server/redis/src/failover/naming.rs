@@ -28,6 +28,8 @@ pub(super) struct Naming {
     /// Whether this node is unfit only because a replica is stalled. It still forwards commands, so it
     /// is named if no other node is fit.
     pub is_last_resort: bool,
+    /// Whether this node is outside of the primary region. Then it passes the name on to a voter.
+    pub is_standby: bool,
     pub epoch: u64,
     pub named: Option<Place>,
     /// When the named node is replaced, unless somebody hears it before.
@@ -88,6 +90,11 @@ impl Naming {
             self.name_another(now_ms);
         } else if self.is_last_resort {
             self.decide_as_last_resort(now_ms);
+        } else if self.is_standby
+            && self.is_named(&self.own)
+            && let Some(voter) = self.best_ready(now_ms).filter(|place| !place.is_read_replica)
+        {
+            self.name(voter, now_ms);
         }
     }
 
@@ -232,6 +239,16 @@ mod tests {
         nodes.all[0].health = Health::Electing;
         assert_eq!(nodes.run(10_000, &[]), [0, 0, 0]);
         assert_eq!(nodes.all[1].epoch, 1);
+    }
+
+    #[test]
+    fn the_name_follows_the_primary_region() {
+        let mut nodes = Nodes::agreed();
+        for standby in &mut nodes.all[..2] {
+            standby.own.is_read_replica = true;
+            standby.is_standby = true;
+        }
+        assert_eq!(nodes.run(1_000, &[]), [2, 2, 2]);
     }
 
     #[test]

@@ -8,6 +8,7 @@ use drey_core::system::Members;
 use drey_core::{Error, GroupId, NodeId};
 use drey_service::json::copies::WithCopies;
 use drey_service::json::former_names::WithFormerNames;
+use drey_service::json::regions::RegionView;
 use drey_service::json::status::{ClusterView, MemberView, NodeView, cluster_view, node_view};
 use drey_service::members::{MemberRef, NewMember};
 use drey_service::status;
@@ -66,7 +67,11 @@ pub(crate) async fn cluster(
     input: Input<(), ViewQuery>,
 ) -> Result<Rendered<WithCopies<'static, ClusterView<'static>>>, Refusal> {
     let status = status::of_member(call, input.query.into()).await?;
-    Ok(Rendered(json(&WithFormerNames(&WithCopies::of(cluster_view(&status), &status))), PhantomData))
+    let mut cluster = WithCopies::of(cluster_view(&status), &status);
+    if !status.primary_region.is_empty() {
+        cluster.regions = RegionView::all_of(&status, &status::of_others(call, &status).await);
+    }
+    Ok(Rendered(json(&WithFormerNames(&cluster)), PhantomData))
 }
 
 /// The members.

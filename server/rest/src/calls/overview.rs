@@ -15,6 +15,7 @@ use drey_service::internal::findings_of_cluster;
 use drey_service::json::backup::BackupView;
 use drey_service::json::findings::FindingView;
 use drey_service::json::live::{ActivityView, EventView, events};
+use drey_service::json::regions::RegionView;
 use drey_service::json::status::{ClusterView, NodeView, cluster_view, node_view};
 use drey_service::{live, status};
 use futures_lite::{StreamExt, future};
@@ -60,6 +61,10 @@ pub(crate) struct OverviewView<'a> {
     backup: Option<BackupView<'a>>,
     /// What those nodes find wrong, the most likely causes first.
     findings: Vec<FindingView<'a>>,
+    /// Missing if no member has a region.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(default)]
+    regions: Vec<RegionView<'a>>,
     /// The nodes that answered.
     nodes: Vec<NodeOverview<'a>>,
 }
@@ -108,8 +113,9 @@ pub(crate) async fn overview(
     let backup = status.backup.as_ref().map(BackupView::from);
     let findings = findings_of_cluster(reports.iter().map(|one| &one.status));
     let findings = findings.iter().map(FindingView::from).collect();
+    let regions = RegionView::all_of(&status, reports.iter().map(|one| &one.status));
     Ok(Rendered(
-        json(&OverviewView { cluster: cluster_view(&status), backup, findings, nodes: nodes.collect() }),
+        json(&OverviewView { cluster: cluster_view(&status), backup, findings, regions, nodes: nodes.collect() }),
         PhantomData,
     ))
 }

@@ -44,6 +44,7 @@ const MODULES: &[(&str, &str)] = files! {
     "overview/events.js"
     "overview/findings.js"
     "overview/history.js"
+    "overview/regions.js"
     "overview/summary.js"
     "overview/nodes.js"
     "overview/view.js"

@@ -1,4 +1,4 @@
-//! The thread that stores what a node learns by itself: new keys of issuers, and the certificates of members.
+//! The thread that stores what a node learns by itself: new keys of issuers, the certificates of members, and its region.
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
@@ -37,6 +37,7 @@ impl Keeper {
                 if rules.is_current() && rules.format() >= FORMAT_WITH_HOMES {
                     refresh::begin_due(&node);
                     store_admissions(&node);
+                    crate::regions::store_region(&node);
                 }
             }
         };

@@ -7,6 +7,7 @@
 mod expiries;
 mod rules;
 mod sample;
+mod standby;
 #[cfg(test)]
 mod tests;
 

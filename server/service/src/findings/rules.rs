@@ -24,7 +24,7 @@ pub(super) const SLOW_DISK: &str = "slow_disk";
 pub(super) const NO_BACKUP: &str = "no_backup";
 
 /// The most likely causes come first.
-const RULES: [(&str, Rule); 15] = [
+const RULES: [(&str, Rule); 16] = [
     ("little_disk", little_disk),
     (SLOW_DISK, slow_disk),
     ("little_memory", little_memory),
@@ -32,6 +32,7 @@ const RULES: [(&str, Rule); 15] = [
     ("slow_link", slow_links),
     ("stalled_copy", stalled_copies),
     ("lagging_member", lagging_members),
+    ("lagging_standby", super::standby::lagging_standby),
     ("near_quota", buckets_near_quota),
     ("uncompacted_history", uncompacted_histories),
     ("abandoned_import", abandoned_imports),

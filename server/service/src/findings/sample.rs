@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
 use drey_core::archive::is_unfinished;
+use drey_core::internal::regions::Regions;
 use drey_core::internal::{BucketState, CopyStatus, Omission};
 use drey_core::operation::ReadMode;
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::{Error, NodeId};
 use drey_io::calls::buckets::join_all;
 use drey_io::calls::states;
-use drey_io::internal::{LogProgress, certificate_end, log_progress};
+use drey_io::internal::{LogProgress, Standby, certificate_end, log_progress};
 use drey_io::metrics::Durations;
 use drey_io::{NodeHandle, NodeStatus, runtime};
 use drey_tls::Holder;
@@ -32,6 +33,8 @@ pub(super) struct Sample {
     /// The members that the node reaches only through another one, each with that relay.
     pub(super) relayed: Vec<(NodeId, NodeId)>,
     pub(super) copies: Vec<CopyStatus>,
+    pub(super) regions: Regions,
+    pub(super) standby: Option<Standby>,
     pub(super) memory_budget_bytes: u64,
     pub(super) certificate_end_ms: Option<u64>,
     /// The certificates of its CAs, and those of its clients that end soon.
@@ -76,6 +79,8 @@ impl Sample {
             round_trips: measured.round_trips,
             relayed: drey_io::internal::relayed_members(node),
             copies: node.copies(),
+            regions: drey_io::internal::members(node).regions().clone(),
+            standby: Standby::of(node),
             memory_budget_bytes: drey_io::memory_budget(),
             certificate_end_ms: certificate_end(node).map(|end| since_1970(end).as_millis() as u64),
             other_certificates: drey_io::internal::other_certificates(node),

@@ -6,10 +6,11 @@ use serde::Serialize;
 
 use super::backup::BackupView;
 use super::findings::FindingView;
+use super::regions::RegionView;
 use crate::text::duration;
 use crate::text::numbers::format_bytes;
 
-/// The status of a node or of a cluster, with the copies that are under way, the backup, and the findings.
+/// The status of a node or of a cluster, with the copies that are under way, the backup, the findings, and the regions.
 #[derive(JsonSchema, Serialize)]
 #[schemars(inline)]
 #[non_exhaustive]
@@ -21,6 +22,10 @@ pub struct WithCopies<'a, T> {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupView<'a>>,
     pub findings: Vec<FindingView<'a>>,
+    /// Missing if no member has a region.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    #[schemars(default)]
+    pub regions: Vec<RegionView<'a>>,
 }
 
 /// A copy of a group for a member that is new or far behind.
@@ -56,7 +61,13 @@ impl<'a, T> WithCopies<'a, T> {
         };
         let backup = status.backup.as_ref().map(BackupView::from);
         let findings = status.findings.iter().map(FindingView::from).collect();
-        WithCopies { view, copies: status.copies.iter().map(copy).collect(), backup, findings }
+        WithCopies {
+            view,
+            copies: status.copies.iter().map(copy).collect(),
+            backup,
+            findings,
+            regions: RegionView::all_of(status, []),
+        }
     }
 }
 

@@ -20,6 +20,7 @@ pub mod findings;
 pub mod former_names;
 pub mod history;
 pub mod live;
+pub mod regions;
 pub mod scrub;
 pub mod status;
 pub mod values;

@@ -142,6 +142,7 @@ pub fn cluster_view(status: &StatusResponse) -> ClusterView<'_> {
                 Role::Voter => "voter",
                 Role::Learner => "learner",
                 Role::Leaving => "leaving",
+                Role::ReadReplica if found.is_standby => "standby",
                 Role::ReadReplica => "read replica",
             },
             leader_count: leader_count(&status.groups, found.id),

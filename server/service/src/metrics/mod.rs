@@ -54,12 +54,19 @@ pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<Strin
         histories,
         measured: backend.measured(),
         backup: backend.node().ok().and_then(drey_backup::Status::of),
+        standby: backend.node().ok().and_then(standby_of),
         findings: backend.node().map(findings::current).unwrap_or_default(),
         peer_traffic: backend.node().map(drey_io::internal::peer_traffic).unwrap_or_default(),
         rpcs: rpc_counts::totals(),
         memory: backend.node().map(drey_io::internal::memory_in_use).unwrap_or_default(),
     }));
     format.write(&registry).map_err(|_| Error::NotReady("the metrics cannot be written".into()))
+}
+
+/// Returns the region of a standby member, and its lag if that is known.
+fn standby_of(node: &drey_io::NodeHandle) -> Option<(String, Option<u64>)> {
+    let lag_ms = drey_io::internal::Standby::of(node)?.lag_ms;
+    Some((drey_io::internal::members(node).regions().of(node.node_id())?.to_owned(), lag_ms))
 }
 
 /// The state of a node at one moment.
@@ -72,6 +79,7 @@ struct Snapshot {
     histories: Vec<(BucketName, u64)>,
     measured: Measured,
     backup: Option<drey_backup::Status>,
+    standby: Option<(String, Option<u64>)>,
     findings: Vec<Finding>,
     peer_traffic: PeerTraffic,
     rpcs: SortedMap<&'static str, rpc_counts::Totals>,
@@ -92,6 +100,7 @@ impl Collector for Snapshot {
         self.data(&mut out)?;
         self.transfers(&mut out)?;
         self.backup(&mut out)?;
+        self.standby(&mut out)?;
         self.findings(&mut out)?;
         self.as_etcd(&mut out)?;
         self.process(&mut out)
@@ -283,6 +292,20 @@ impl Snapshot {
             None,
             problem,
         )
+    }
+
+    fn standby(&self, out: &mut Writer<'_>) -> fmt::Result {
+        let standby = || self.standby.iter().map(|(region, lag_ms)| (label("region", region.clone()), *lag_ms));
+        let help = "This node is a standby member of the region. The value is 1 if its lag is known, and 0 if not.";
+        out.gauges(
+            "drey_standby_lag_known",
+            help,
+            None,
+            standby().map(|(region, lag_ms)| (region, u64::from(lag_ms.is_some()))),
+        )?;
+        let help = "A forced promotion of this standby member would keep all writes that are older than this.";
+        let lags = standby().filter_map(|(region, lag_ms)| Some((region, lag_ms?.div_ceil(1_000))));
+        out.gauges("drey_standby_lag", help, Some(&Unit::Seconds), lags)
     }
 
     fn findings(&self, out: &mut Writer<'_>) -> fmt::Result {

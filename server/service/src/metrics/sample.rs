@@ -21,6 +21,7 @@ pub fn sample() -> String {
         histories: vec![(bucket().name, 0)],
         measured: measured(),
         backup: Some(backup()),
+        standby: Some((String::new(), Some(0))),
         findings: Vec::new(),
         peer_traffic: drey_io::internal::PeerTraffic::default(),
         memory: vec![("program", 1)],

@@ -105,7 +105,15 @@ async fn of_this_node(call: &Call) -> Result<StatusResponse, Error> {
     for (peer, relay) in drey_io::internal::relayed_members(node) {
         status.members.iter_mut().filter(|member| member.id == peer.0).for_each(|member| member.relayed_by = relay.0);
     }
+    let members = drey_io::internal::members(node);
+    for member in &mut status.members {
+        member.region = members.regions().of(NodeId(member.id)).unwrap_or_default().to_owned();
+        member.is_standby = members.is_standby(NodeId(member.id));
+    }
     Ok(StatusResponse {
+        primary_region: members.regions().primary.clone().unwrap_or_default(),
+        standby: crate::regions::standby_status(node),
+        epoch: drey_io::internal::epoch(node),
         ready: Some(call.backend().readiness().is_ready()),
         // Released clients refuse a node whose `cluster` changes, so it keeps the founding id.
         cluster: node.founding_id(),
@@ -137,6 +145,9 @@ fn response(node: NodeStatus) -> StatusResponse {
         unique_id: None,
         ready: None,
         disk_hangs: false,
+        primary_region: String::new(),
+        standby: None,
+        epoch: 0,
         copies: Vec::new(),
         backup: None,
         findings: Vec::new(),
@@ -165,6 +176,8 @@ fn member(node: &NodeStatus, member: &Member) -> proto::Member {
         version: node.version_of(member.id).to_owned(),
         format: node.format_of(member.id).unwrap_or_default().into(),
         relayed_by: 0,
+        region: String::new(),
+        is_standby: false,
         http_address: String::new(),
         redis_address: String::new(),
     }

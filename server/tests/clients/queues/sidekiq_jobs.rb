@@ -20,6 +20,12 @@ end
 if ENV["SENTINELS"]
   sentinels = ENV["SENTINELS"].split(",").map { |address| %i[host port].zip(address.split(":")).to_h }
   settings = { url: "redis://mymaster", sentinels: sentinels, password: ENV["PASSWORD"] }
+  if ENV["TLS"]
+    require "openssl"
+    tls = { ca_file: "ca.crt", cert: OpenSSL::X509::Certificate.new(File.read("app.crt")),
+            key: OpenSSL::PKey.read(File.read("app.key")) }
+    [settings, *sentinels].each { |target| target.update(ssl: true, ssl_params: tls, password: ENV["PASSWORD"]) }
+  end
   Sidekiq.configure_server { |config| config.redis = settings }
   Sidekiq.configure_client { |config| config.redis = settings }
 end

@@ -44,6 +44,12 @@ impl Process {
         (!node.is_ready()).then(|| format!("{node:?}, with {hindered:?}"))
     }
 
+    /// Returns the time of the world before which a standby member claims to have all acknowledged writes.
+    pub(crate) fn complete_until_ms(&mut self, now_ms: u64) -> Option<u64> {
+        let mono_ms = self.judge_replicas(now_ms).iter().map(|replica| replica.report.complete_until_ms).min()??;
+        Some(mono_ms - self.clock.mono_base_ms)
+    }
+
     /// Sets the priority of the node as a leader, and whether its disk is slow.
     pub(crate) fn set_leader_preference(&mut self, priority: u8, is_disk_slow: bool) {
         self.shards.iter_mut().for_each(|running| running.shard.set_leader_preference(priority, is_disk_slow));

@@ -144,7 +144,7 @@ fn versions_that_lost_writes_may_have_had_are_never_served() {
     replica.write(set("k", "kept")).unwrap();
     let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
     let (mut store, mut machine) = (replica.worker.store().clone(), replica.machine().clone());
-    store.write(machine.continue_alone(NodeId(1), 1).unwrap()).unwrap();
+    store.write(machine.continue_alone(NodeId(1), 1, false).unwrap()).unwrap();
     let survivor = Replica { worker: worker(store), clock_ms: DAY_MS, format: 0 };
     replica.write(set("k", "lost")).unwrap();
     replica.restore(&exported);

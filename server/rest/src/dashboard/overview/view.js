@@ -10,6 +10,7 @@ import { Events } from "./events.js";
 import { findingList } from "./findings.js";
 import { History } from "./history.js";
 import { groupMap, nodeTable } from "./nodes.js";
+import { regionLines } from "./regions.js";
 import { summary } from "./summary.js";
 
 const EVERY_MS = 2_000;
@@ -66,7 +67,7 @@ export function open(main, signal) {
   const show = () => {
     const { cluster, nodes: answers } = latest;
     const all = cluster.members.map((member) => ({ member, ...answers.find((one) => one.name === member.name) }));
-    render(sentence, summary(all, cluster.groups, latest.backup, latest.findings));
+    render(sentence, [...summary(all, cluster.groups, latest.backup, latest.findings), ...regionLines(latest.regions)]);
     render(findings, findingList(latest.findings));
     charts.show(history.slots());
     render(nodes, nodeTable(all, cluster.seen_by, latest.findings));
