@@ -38,10 +38,12 @@ def carry(one: int, other: int, delay_s: float) -> None:
             os.write(sink, packet)
 
 
-def delay(cleanup: ExitStack, network: Network, one: str, other: str, round_trip_s: float) -> None:
-    """Call this before the script starts a thread."""
+def delay(cleanup: ExitStack, network: Network, one: str, other: str, round_trip_s: float) -> int:
+    """Returns the id of the process that carries the packets. Call this before the script starts a thread."""
     ends = (open_tunnel(network, one, other), open_tunnel(network, other, one))
     carrier = multiprocessing.get_context("fork").Process(target=carry, args=(*ends, round_trip_s / 2))
     carrier.start()
     cleanup.callback(carrier.join)
     cleanup.callback(carrier.kill)
+    assert carrier.pid
+    return carrier.pid

@@ -7,6 +7,7 @@ import json
 import signal
 import statistics
 import sys
+import tempfile
 import threading
 import time
 from collections.abc import Callable
@@ -149,7 +150,8 @@ class Drill:
         self.check_items("after region a has rejoined", self.writers + self.programs)
 
     def keys(self, bucket: str) -> set[str]:
-        return {key.decode() for key in self.regions.credentials.service(self.regions.addresses("b")[0]).entries(bucket)}
+        service = self.regions.credentials.service(self.regions.addresses("b")[0])
+        return {key.decode() for key in service.entries(bucket)}
 
     def check_backup(self) -> None:
         for number, (what, at) in enumerate(self.moments):
@@ -157,15 +159,18 @@ class Drill:
             self.regions.drey("a", "backup", "restore", "backup", "--at", moment, f"recorded=restored{number}")
             restored = self.keys(f"restored{number}")
             times = [(item in restored, written) for writer in self.writers
-                     for item, written in writer.acknowledged.copy().items() if not self.loss[0] <= written < self.loss[1]]
+                     for item, written in writer.acknowledged.copy().items()
+                     if not self.loss[0] <= written < self.loss[1]]
             first_missing_s = min(written for is_restored, written in times if not is_restored) - at
             last_restored_s = max(written for is_restored, written in times if is_restored) - at
             check(first_missing_s > -TIMESTAMP_ERROR_S and last_restored_s < TIMESTAMP_ERROR_S,
-                  f"the backup restores the moment {what}: up to {last_restored_s:+.2f} s, and not {first_missing_s:+.2f} s")
+                  f"the backup restores the moment {what}: "
+                  f"up to {last_restored_s:+.2f} s, and not {first_missing_s:+.2f} s")
 
 
 def measure_latency(regions: Regions) -> None:
     """The standby stops and starts in turns. It has caught up before each measurement."""
+    regions.start_standby("b")
     regions.drey("a", "transfer", "a1")
     service = regions.credentials.service(regions.addresses("a")[0])
 
@@ -188,7 +193,8 @@ def measure_latency(regions: Regions) -> None:
         regions.start_standby("b")
     ratios = sorted(one / other for one, other in pairs)
     with_standby, without = (statistics.median(column) for column in zip(*pairs, strict=True))
-    note(f"{with_standby:.2f} ms with a standby, and {without:.2f} ms without; ratios {ratios[0]:.2f} to {ratios[-1]:.2f}")
+    note(f"{with_standby:.2f} ms with a standby, and {without:.2f} ms without")
+    note(f"the ratios range from {ratios[0]:.2f} to {ratios[-1]:.2f}")
     ratio = statistics.median(ratios)
     check(ratio <= LATENCY_RATIO_MAX, f"with a standby, the median write takes {ratio:.2f} times as long")
 
@@ -196,10 +202,13 @@ def measure_latency(regions: Regions) -> None:
 def script(cleanup: ExitStack, directory: Path) -> None:
     regions = Regions(cleanup, directory)
     generate_stubs(directory)
-    regions.start_standby("b")
     if sys.argv[1:] == ["latency"]:
+        memory = Path(cleanup.enter_context(tempfile.TemporaryDirectory(dir="/dev/shm")))
+        cleanup.callback(regions.kill, "b")
+        regions.keep_out_of_the_way("b", memory)
         measure_latency(regions)
         return
+    regions.start_standby("b")
     drill = Drill(cleanup, directory, regions)
     drill.check_items("with a standby", drill.writers + drill.programs)
     drill.promote("b")

@@ -27,7 +27,7 @@ class Regions:
         self.network = Network(["a", "b"])
         cleanup.callback(self.network.remove)
         self.network.make()
-        delay(cleanup, self.network, "a", "b", ROUND_TRIP_S)
+        self.carrier = delay(cleanup, self.network, "a", "b", ROUND_TRIP_S)
         (directory / "secret").write_text(os.urandom(32).hex())
         (directory / "token").write_text(TOKEN)
         self.create_certificate("ca")
@@ -61,7 +61,8 @@ class Regions:
     def try_drey(self, region: str, *words: str) -> subprocess.CompletedProcess[str]:
         """Runs a command within a region."""
         command = [*self.network.command(region), PROGRAM, "--server", ",".join(self.addresses(region)),
-                   "--tls-ca=ca.crt", "--tls-cert=app.crt", "--tls-key=app.key", "--timeout=30s", "--output", "json", *words]
+                   "--tls-ca=ca.crt", "--tls-cert=app.crt", "--tls-key=app.key", "--timeout=30s", "--output=json",
+                   *words]
         return subprocess.run(command, env=os.environ | {"DREY_TOKEN": TOKEN}, cwd=self.directory, text=True,
                               stdin=subprocess.DEVNULL, capture_output=True, timeout=WITHIN_S)
 
@@ -82,6 +83,18 @@ class Regions:
             return len(standby) == 3 and all(self.has_known_lag(address) for address in self.addresses(region))
 
         poll(f"region {region} is a standby", has_joined, WITHIN_S, pause_s=0.5, errors=(OSError,))
+
+    def keep_out_of_the_way(self, region: str, other_disk: Path) -> None:
+        """A real region has machines of its own. So this one, and the link, get only the CPU time that is left."""
+        os.sched_setscheduler(self.carrier, os.SCHED_IDLE, os.sched_param(0))
+        for node in self.nodes[region]:
+            node.data_dir = other_disk / node.name
+            node.within += ["chrt", "--idle", "0"]
+
+    def kill(self, region: str) -> None:
+        for node in self.nodes[region]:
+            node.kill()
+            node.wait()
 
     def has_known_lag(self, address: str) -> bool:
         with self.credentials.http(address, "metrics") as response:

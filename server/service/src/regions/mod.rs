@@ -12,6 +12,7 @@ use drey_core::internal::regions::{RegionChange, check_region};
 use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
 use drey_core::system::Member;
+use drey_core::wire::format::FORMAT_WITH_REGIONS;
 use drey_io::NodeHandle;
 use drey_io::calls::Ask;
 use drey_io::calls::buckets::join_all;
@@ -42,7 +43,9 @@ pub(crate) fn store_region(node: &NodeHandle) {
     let own = state_of::<OwnRegion>(node);
     let Some(region) = own.name.get() else { return };
     let member = node.node_id();
-    if members(node).regions().of(member) == Some(region) || own.refusal.get().is_some() {
+    let known = members(node);
+    if known.format() < FORMAT_WITH_REGIONS || known.regions().of(member) == Some(region) || own.refusal.get().is_some()
+    {
         return;
     }
     let command = command_of(RegionChange::Place { member, region: region.clone() });
