@@ -97,11 +97,10 @@ fn a_planned_promotion_moves_the_votes_and_goes_back() {
     assert_eq!(cluster.refused(0, &["promote", "a/b"]).0, Some(2));
     assert_eq!(roles(&cluster, 0), in_a);
 
-    let mut version = set(&cluster, 2, "k");
-    for (region, voters) in [("b", ["n3", "n4"]), ("b", ["n3", "n4"]), ("a", ["n1", "n2"])] {
+    let promotions = [("b", ["n3", "n4"]), ("b", ["n3", "n4"]), ("a", ["n1", "n2"])];
+    for (version, (region, voters)) in (set(&cluster, 2, "k")..).zip(promotions) {
         assert_eq!(cluster.command(4, &["promote", region]), json!({ "primary_region": region, "voters": voters }));
         assert_eq!(set(&cluster, 0, "k"), version + 1);
-        version += 1;
         let ports =
             voters.map(|name| cluster.address(name[1..].parse::<usize>().unwrap() - 1).rsplit(':').next().unwrap());
         let named = || redis(&cluster, 4).request("SENTINEL get-master-addr-by-name mymaster");
