@@ -460,11 +460,14 @@ impl World {
 
     /// Removes the remaining faults from the running processes.
     fn stop_faults(&mut self) {
+        let now_ms = self.now_ms();
         let fast = StoragePlan { slow_sync: 0, slow_job: 0, ..self.plan.storage };
         let storage = StoragePlan { one_fails_in: 0, job_fails_in: 0, ..fast };
         for node in &self.nodes {
             let mut node = node.borrow_mut();
             node.stop_faults(storage);
+            // The checks give a process time after its pause, so they must know when that has ended.
+            node.process.iter_mut().for_each(|it| it.paused_until_ms = it.paused_until_ms.min(now_ms));
             node.set_disk_space(AMPLE, &mut self.shared.borrow_mut());
         }
     }

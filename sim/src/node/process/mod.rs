@@ -217,7 +217,6 @@ impl Process {
     pub fn stop_faults(&mut self, storage: StoragePlan) {
         self.storage = storage;
         (self.doom, self.stall) = (None, None);
-        self.paused_until_ms = 0;
     }
 
     /// Stops the requests to transfer its leadership, and false reports that a peer has ended.
