@@ -158,6 +158,8 @@ class Pod:
                         raise Refused(404, f"{self.name} lacks {variable}")
                 case {"value": text}:
                     value = expand(text, variables)
+                case _ if "valueFrom" not in variable:
+                    value = ""
                 case _:
                     raise Failed(f"this kubelet does not know {variable}")
             variables[variable["name"]] = value

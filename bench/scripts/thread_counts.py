@@ -29,14 +29,14 @@ DEPTH = 256
 VALUE = "x" * 244 + "__rand_int__"
 # Each row has a load as in counts.py, and the budgets of the bucket's shard and of its storage thread on x86-64.
 ROWS = {
-    "put": ("--target drey --puts 100", 1, (1, 1)),
-    "get": ("--target drey --puts 0", 1, (1, 1)),
-    "put of etcd's API": ("--target etcd --puts 100", 1, (1, 1)),
-    "get of etcd's API": ("--target etcd --puts 0", 1, (1, 1)),
-    "SET, in pipelines": (f"SET key:__rand_int__ {VALUE}", DEPTH, (1, 1)),
-    "GET, in pipelines": ("GET key:__rand_int__", DEPTH, (1, 1)),
-    "HSET, in pipelines": (f"HSET hash __rand_int__ {VALUE}", DEPTH, (1, 1)),
-    "HGET, in pipelines": ("HGET hash __rand_int__", DEPTH, (1, 1)),
+    "put": ("--target drey --puts 100", 1, (55_100, 100)),
+    "get": ("--target drey --puts 0", 1, (18_400, 100)),
+    "put of etcd's API": ("--target etcd --puts 100", 1, (78_500, 100)),
+    "get of etcd's API": ("--target etcd --puts 0", 1, (21_100, 100)),
+    "SET, in pipelines": (f"SET key:__rand_int__ {VALUE}", DEPTH, (2_450, 4_950)),
+    "GET, in pipelines": ("GET key:__rand_int__", DEPTH, (100, 10)),
+    "HSET, in pipelines": (f"HSET hash __rand_int__ {VALUE}", DEPTH, (2_200, 14_200)),
+    "HGET, in pipelines": ("HGET hash __rand_int__", DEPTH, (120, 10)),
 }
 # A thread that has no part in a call still wakes now and then.
 NOISE_INSTRUCTIONS = 100
