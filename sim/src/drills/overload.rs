@@ -5,9 +5,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use drey_core::internal::small_limits::BATCH_OPS_MAX;
-use drey_core::limits::{
-    FORMER_VALUE_BYTES_MAX, REQUESTS_PENDING_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, WATCHES_WAITING_MAX,
-};
+use drey_core::limits::{FORMER_VALUE_BYTES_MAX, REQUESTS_PENDING_MAX, UNAPPLIED_BYTES_MAX, WATCHES_WAITING_MAX};
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, Operation, Reply};
 use drey_core::wire::Body;
@@ -57,7 +55,7 @@ fn send_as_peer(client: &mut DrillClient<'_>, write: Operation) -> Vec<RequestId
     client.send([next_page_at(client, client.world.id_of(full))])
 }
 
-/// Large values pile up while the leader cannot commit them.
+/// Large values wait for their turns while the leader cannot commit them.
 pub(super) fn many_bytes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.create(None, None)?;
     // The links of another node would drop so many bytes.
@@ -66,11 +64,8 @@ pub(super) fn many_bytes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let write = client.batch([put("large", value), BatchOp::Increment { key: key("count"), by: 1 }]);
     let wave = vec![write; UNAPPLIED_BYTES_MAX / FORMER_VALUE_BYTES_MAX + 2];
     let answers = send_to_stalled_group(client, [wave.clone(), wave.clone(), wave])?;
-    // One turn takes up to the first limit, and all turns together up to the second one.
-    let served = count_served(
-        &answers,
-        UNAPPLIED_BYTES_MAX / FORMER_VALUE_BYTES_MAX - 1..=UNCOMMITTED_BYTES_MAX / FORMER_VALUE_BYTES_MAX,
-    )?;
+    // They exceed the limits of a group's entries, but wait in its queue, which only the shard's backlog bounds.
+    let served = count_served(&answers, answers.len()..=answers.len())?;
     let counted = client.get("count")?;
     ensure("refused writes have no effect", counted == Some(served.to_string().into()), (counted, served))
 }
