@@ -206,8 +206,8 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
     if stay_down.is_empty() {
         links::run(world, plan)?;
     }
-    let has_lost_quorum = stay_down.is_empty() && crate::scenarios::regions::run(world, plan)?;
-    if !has_lost_quorum && let Some(scenario) = Scenario::draw(plan) {
+    let is_last_scenario = stay_down.is_empty() && crate::scenarios::regions::run(world, plan)?;
+    if !is_last_scenario && let Some(scenario) = Scenario::draw(plan) {
         scenario.run(world, plan)?;
     }
     world.start_all();

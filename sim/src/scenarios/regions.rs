@@ -59,8 +59,8 @@ impl Layout {
     }
 }
 
-/// Runs the scenarios in some seeds. All members are up, and there are no other faults. Returns whether the cluster has
-/// lost its quorum meanwhile, after which no other scenario can run.
+/// Runs the scenarios in some seeds. All members are up, and there are no other faults. Returns whether no other
+/// scenario can follow, because the cluster has lost its quorum meanwhile or does not come to rest.
 pub(crate) fn run(world: &mut World, plan: &Plan) -> Result<bool, Violation> {
     let rng = &mut Rng::stream(plan.seed, "regions", 0);
     let mut hosts = world.member_hosts();
@@ -86,7 +86,8 @@ pub(crate) fn run(world: &mut World, plan: &Plan) -> Result<bool, Violation> {
     change_until(world, is_done, |members| RegionChange::PromoteAll { promotions: members.regions().promotions })?;
     await_membership(world)?;
     await_readiness(world, &hosts)?;
-    Ok(is_forced)
+    // The next scenario may stop a leader. The others cannot replace it until they know that they vote again.
+    Ok(is_forced || !await_agreement(world, plan)?)
 }
 
 fn members(world: &World) -> Arc<Members> {
