@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use drey_core::internal::Knob;
 use drey_core::internal::regions::{Fence, FenceVerdict, RegionChange};
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation};
@@ -73,7 +74,10 @@ pub(crate) fn run(world: &mut World, plan: &Plan) -> Result<bool, Violation> {
     let layout = Layout::of(&hosts);
     world.stop_disturbances();
     place(world, &layout)?;
-    layout.keep_apart(world, DISTANCE_MS);
+    // With a window of a few kilobytes for each round trip, no chunk of a snapshot would arrive within its timeout.
+    if plan.knob(Knob::LinkWindowBytes).is_none() {
+        layout.keep_apart(world, DISTANCE_MS);
+    }
     promote(world, "a")?;
     await_promotion(world)?;
     cut_off_standby(world, &layout)?;
