@@ -21,9 +21,9 @@ pub struct Fence {
 pub enum FenceVerdict {
     /// The fence does not concern it.
     GoOn,
-    /// It stops for good, and keeps its files for its operator.
+    /// The node stops for good, and keeps its files for its operator.
     Stop,
-    /// It stops, and joins the promoted region with a new id.
+    /// The node stops, and joins the promoted region with a new id.
     Rejoin,
 }
 

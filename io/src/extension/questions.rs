@@ -27,9 +27,9 @@ type Unsent = (Bytes, Awaited, ReplySender<Vec<Bytes>>);
 /// The members for whose answers a question waits. All members get it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Awaited {
-    /// It waits for all that answer within a second.
+    /// The question waits for all members that answer within a second.
     All,
-    /// It does not wait for [distant](Distances) members.
+    /// The question does not wait for [distant](Distances) members.
     Near,
 }
 

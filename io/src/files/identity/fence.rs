@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{IdentityError, json_file};
 
 pub(super) const FENCE_FILE: &str = "fenced.json";
-/// It outlasts the node's identity, so that a node that joins again stays in its region.
+/// This file outlasts the node's identity, so that a node that joins again stays in its region.
 const REGION_FILE: &str = "region.json";
 
 /// A forced promotion that has replaced a node. The node never serves from its present files again.
