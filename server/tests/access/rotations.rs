@@ -1,8 +1,9 @@
 //! Tests that the end of one credential hurts no other.
 
-use std::time::Duration;
+use std::io::Write;
+use std::time::{Duration, Instant};
 
-use crate::support::site::{Site, is_closed};
+use crate::support::site::{Site, is_closed, until};
 
 #[test]
 fn workers_with_an_old_password_do_not_lock_out_the_new_one() {
@@ -38,6 +39,33 @@ fn hundreds_of_users_log_in_at_once() {
             scope.spawn(move || site.redis(&format!("u{number} p{number}")));
         }
     });
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn a_login_that_waits_for_the_node_outlasts_the_time_limit_for_logins() {
+    let site = Site::start(&["--memory", "768MiB", "--max-script-time", "20s"]);
+    site.home.write("password", "secret");
+    site.admin("token create shop --grant default:write --password-file password");
+    // Endless scripts of two identities occupy both threads that could hash the password.
+    let _scripts = ["one", "other"].map(|name| {
+        site.admin(&format!("create {name}"));
+        let mut redis = site.redis(&site.token(&format!("token create {name} --grant {name}:write")));
+        assert_eq!(redis.request(&format!("SELECT {name}")), "+OK");
+        redis.0.get_mut().write_all(b"EVAL \"while true do end\" 0\r\n").unwrap();
+        redis
+    });
+    until("both scripts run", || {
+        let node = site.admin("node").remove(0);
+        let limits = node["metadata"]["limits"].as_array().unwrap();
+        limits.iter().any(|limit| limit["name"] == "task_threads" && limit["used"] == 2)
+    });
+    let mut silent = site.connect();
+    assert!(silent.request("PING").starts_with("-NOAUTH"));
+    let began = Instant::now();
+    assert_eq!(site.redis("shop secret").request("PING"), "+PONG");
+    assert!(began.elapsed() > Duration::from_secs(10), "the login has not waited");
+    assert!(is_closed(&mut silent));
 }
 
 #[test]

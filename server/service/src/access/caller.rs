@@ -60,6 +60,8 @@ pub(super) struct CallerState {
     pub(super) cached_rights: RefCell<Option<(u64, Rights)>>,
     /// Whether any request of the connection was served, whatever its token.
     was_served: Rc<Cell<bool>>,
+    /// The first login with a password on its connection.
+    first_login: Rc<Cell<FirstLogin>>,
     /// The caller of the last request, because the requests of a connection usually have the same
     /// token.
     last_request: RefCell<Option<(HeaderValue, Caller)>>,
@@ -70,6 +72,24 @@ pub(super) struct CallerState {
     /// Its home, once that is known to need no further preparation for the APIs of etcd and Consul.
     open_home: RefCell<Option<BucketName>>,
     sessions: KnownSessions,
+}
+
+/// How far the first login with a password on a connection has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum FirstLogin {
+    #[default]
+    NotSent,
+    Waiting,
+    Answered,
+}
+
+/// Keeps a connection open while its first login waits for the node.
+pub(super) struct WaitingLogin(Rc<Cell<FirstLogin>>);
+
+impl Drop for WaitingLogin {
+    fn drop(&mut self) {
+        self.0.set(FirstLogin::Answered);
+    }
 }
 
 /// The permissions of a caller, as reported to the caller itself.
@@ -115,6 +135,7 @@ impl CallerState {
             token: RefCell::default(),
             login: None,
             was_served: Rc::default(),
+            first_login: Rc::default(),
             cached_rights: RefCell::default(),
             last_request: RefCell::default(),
             sessions: KnownSessions::default(),
@@ -181,6 +202,7 @@ impl Caller {
                     token: Some(token.to_vec()).into(),
                     login: login.zip(until_ms),
                     was_served: Rc::clone(&self.0.was_served),
+                    first_login: Rc::clone(&self.0.first_login),
                     ..CallerState::new(self.0.address, self.0.proof.clone())
                 }));
                 *last = Some((shown.clone(), caller.clone()));
@@ -243,12 +265,23 @@ impl Caller {
         self.0.cached_rights.take();
     }
 
+    /// Notes that a password has arrived. When hundreds of clients log in at once, the node may need longer for their
+    /// slow hashes than a client gets to log in. Only the first attempt stops that clock, so wrong passwords cannot keep
+    /// a connection open.
+    pub(super) fn begin_login(&self) -> Option<WaitingLogin> {
+        if self.0.first_login.get() != FirstLogin::NotSent {
+            return None;
+        }
+        self.0.first_login.set(FirstLogin::Waiting);
+        Some(WaitingLogin(Rc::clone(&self.0.first_login)))
+    }
+
     /// Returns whether this node serves the client of a connection: it has done so since the last
-    /// call of this method, or would do so now.
+    /// call of this method, would do so now, or is still checking the client's first password.
     pub fn is_served(&self, rules: &AccessRules) -> bool {
         // A stream whose token has ended gets the time until the next call of this method to send its error. Redis has
         // no such streams, and its client logs in again only on a new connection.
-        let would_serve = self.would_serve(rules);
+        let would_serve = self.would_serve(rules) || self.0.first_login.get() == FirstLogin::Waiting;
         let was_served = self.0.was_served.replace(would_serve) && !(self.0.checks_commands.get() && self.has_token());
         would_serve || was_served || self.0.is_guest.get()
     }

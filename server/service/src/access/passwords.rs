@@ -186,6 +186,7 @@ impl<B: Backend> Call<B> {
         if is_repeated() {
             return Ok(None);
         }
+        let _waiting = self.caller().begin_login();
         let queue = locked(&logins).queue(user.owner, address);
         let too_late = async {
             // An attempt that only waits for the slow hashes of right passwords has no time limit here.
