@@ -70,6 +70,8 @@ pub(super) struct Applier<'a> {
     pub(super) machine: &'a mut Machine,
     pub(super) store: Access<'a>,
     pub(super) writes: PendingWrites,
+    /// The size of the deletions among them that the last spill has deferred.
+    pub(super) deferred_bytes: usize,
     /// The size of the stored pages that the open collections have in memory.
     pub(super) page_bytes: usize,
     pub(super) bounds: &'a MemoryBounds,
@@ -171,6 +173,7 @@ impl<'a> Applier<'a> {
             machine,
             store,
             writes: PendingWrites::default(),
+            deferred_bytes: 0,
             page_bytes: 0,
             bounds,
             spill_failure: None,

@@ -5,13 +5,17 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use super::UndoLog;
 use super::undo_log::Observer;
+use super::{UndoLog, change_bytes};
 use crate::machine::applier::{Applier, TargetBucket};
 use crate::machine::collections::Heap;
 use crate::machine::history::Savepoint;
 use crate::store::{Outline, Read, StoreError, VisitOutline, WriteSet, scan_outlines_with_changes, scan_with_changes};
 use crate::types::Version;
+
+/// The deletions that a spill defers may take so many times the memory of other pending changes. That is enough for the
+/// largest range delete, unless its keys are longer than about 100 bytes.
+const DEFERRED_PER_PENDING_BYTE: usize = 2;
 
 /// The applier's access to the store.
 pub(in crate::machine) enum Access<'a> {
@@ -37,11 +41,38 @@ pub(in crate::machine) struct Undo {
     writes: BTreeMap<Bytes, Option<Option<Bytes>>>,
     /// If changes of the command were spilled: the length of the undo log without them.
     spilled_from: Option<u64>,
+    /// The deletions of earlier commands that the command's first spill has deferred. A later spill may write them, and
+    /// then a rollback of the undo log takes them back, too.
+    deferred: Vec<Bytes>,
     /// The length of [`Applier::changes`].
     changes: usize,
     history: Option<Savepoint>,
     /// The heap of the bucket, with its data version.
     heap: (Version, Option<Heap>),
+}
+
+/// The deletions that a spill leaves pending.
+struct Deferred {
+    keys: Vec<Bytes>,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Deferred {
+    fn up_to(bytes_max: usize) -> Deferred {
+        Deferred { keys: Vec::new(), bytes: 0, bytes_max }
+    }
+
+    /// Adds a key if there is room for it, and returns whether there was.
+    fn add(&mut self, key: &Bytes) -> bool {
+        let bytes = self.bytes + change_bytes(key.len(), None);
+        if bytes > self.bytes_max {
+            return false;
+        }
+        self.bytes = bytes;
+        self.keys.push(key.clone());
+        true
+    }
 }
 
 impl Applier<'_> {
@@ -76,8 +107,10 @@ impl Applier<'_> {
     }
 
     /// Writes the changes to the store if they take too much memory.
+    ///
+    /// The deletion of a large value stays pending instead, because the undo log would need a copy of that value.
     pub(in crate::machine) fn spill_if_full(&mut self) {
-        if self.writes.bytes() <= self.bounds.pending_bytes_max || !self.can_spill() {
+        if self.writes.bytes() <= self.bounds.pending_bytes_max + self.deferred_bytes || !self.can_spill() {
             return;
         }
         // The command's own changes need records of their own in the undo log.
@@ -87,14 +120,29 @@ impl Applier<'_> {
             of_command.changes.insert(key, change);
         }
         let earlier = self.writes.take();
+        let mut deferred = Deferred::up_to(DEFERRED_PER_PENDING_BYTE * self.bounds.pending_bytes_max);
+        let mut deferred_earlier = 0;
         let mut len_without_command = 0;
         self.with_undo_log(|log, observe| {
-            log.spill(earlier, observe)?;
+            log.spill_or_defer(
+                earlier,
+                &mut |key| !of_command.changes.contains_key(key) && deferred.add(key),
+                observe,
+            )?;
+            deferred_earlier = deferred.keys.len();
             len_without_command = log.len();
-            log.spill(of_command, observe)
+            log.spill_or_defer(of_command, &mut |key| deferred.add(key), observe)
         });
+        self.deferred_bytes = deferred.bytes;
+        for key in &deferred.keys {
+            self.writes.insert(key.clone(), None);
+        }
         if let Some(undo) = &mut self.undo {
-            undo.spilled_from.get_or_insert(len_without_command);
+            undo.writes.extend(deferred.keys.drain(deferred_earlier..).map(|key| (key, None)));
+            if undo.spilled_from.is_none() {
+                undo.spilled_from = Some(len_without_command);
+                undo.deferred = deferred.keys;
+            }
         }
     }
 
@@ -128,6 +176,7 @@ impl Applier<'_> {
     /// Writes all changes with the group's position, if the applier may write.
     pub(in crate::machine) fn commit_entries(&mut self) -> Result<(), StoreError> {
         let mut batch = self.writes.take();
+        self.deferred_bytes = 0;
         self.machine.put_meta(&mut batch);
         self.with_undo_log(|log, observe| log.commit(batch, observe));
         self.check_spills()
@@ -158,6 +207,7 @@ impl Applier<'_> {
             version: self.machine.meta.version,
             writes: BTreeMap::new(),
             spilled_from: None,
+            deferred: Vec::new(),
             changes: self.changes.len(),
             history: self.savepoint(target.name),
             heap: (target.data_version, self.machine.heaps.get(&target.data_version).copied()),
@@ -183,6 +233,9 @@ impl Applier<'_> {
         }
         if let Some(len) = undo.spilled_from {
             self.with_undo_log(|log, observe| log.roll_back_to(len, observe));
+        }
+        for key in undo.deferred {
+            self.writes.insert(key, None);
         }
     }
 

@@ -21,7 +21,7 @@ use crate::codec::{Codec, DecodeError, SPARE_BYTES, codec};
 use crate::knobs::Knob;
 use crate::machine::keys;
 use crate::machine::record::{META_WHILE_SPILLED, damaged};
-use crate::store::{Detail, Read, Store, StoreError, WriteSet};
+use crate::store::{Detail, Outline, Read, Store, StoreError, WriteSet};
 use crate::types::GroupId;
 
 /// About the size of a batch, with its record.
@@ -97,20 +97,41 @@ impl<'a> UndoLog<'a> {
 
     /// Writes changes so that they can be taken back.
     pub(super) fn spill(&mut self, writes: WriteSet, observe: Observer) -> Result<(), StoreError> {
+        self.spill_or_defer(writes, &mut |_| false, observe)
+    }
+
+    /// Like [`UndoLog::spill`]. Before it loads a large value only to take its deletion back, it offers the key to
+    /// `defer`. If that returns true, the deletion is left to the caller.
+    pub(super) fn spill_or_defer(
+        &mut self,
+        writes: WriteSet,
+        defer: &mut dyn FnMut(&Bytes) -> bool,
+        observe: Observer,
+    ) -> Result<(), StoreError> {
         self.flush_scratch(observe)?;
         let mark = (self.len == 0).then(|| (keys::meta(self.group), Some(Bytes::from_static(META_WHILE_SPILLED))));
         let mut changes: VecDeque<_> = mark.into_iter().chain(writes.changes).collect();
-        let mut reads = SortedReads::of(Detail::Values);
+        let mut reads = SortedReads::of(Detail::Outlines);
         while !changes.is_empty() {
             let mut batch = WriteSet::default();
             let mut record = Vec::new();
             let mut bytes = 0;
             while bytes < BATCH_BYTES && !changes.is_empty() {
-                let value = reads.next(self.store, changes.iter().map(|(key, _)| key))?.map(|whole| whole.start);
+                let former = reads.next(self.store, changes.iter().map(|(key, _)| key))?;
                 let (key, change) = changes.pop_front().expect("it was read");
+                let value = if former.as_ref().is_none_or(Outline::is_whole) {
+                    former.map(|whole| whole.start)
+                } else if change.is_none() && defer(&key) {
+                    continue;
+                } else {
+                    self.store.get(&key)?
+                };
                 bytes += change_bytes(key.len(), change.as_ref()) + change_bytes(key.len(), value.as_ref());
                 record.push(Former { key: key.clone(), value });
                 batch.changes.insert(key, change);
+            }
+            if record.is_empty() {
+                break;
             }
             batch.changes.insert(keys::undo(self.group, self.len), Some(encode_record(record)));
             self.write(batch, observe)?;

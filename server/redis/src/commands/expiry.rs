@@ -2,6 +2,7 @@
 //! command.
 
 use bytes::Bytes;
+use drey_core::executor::internal::TaskView;
 use drey_core::internal::Entry;
 use drey_core::operation::BatchOp;
 use drey_core::printable::printable;
@@ -158,7 +159,7 @@ fn expire(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Direct) -
 
 fn persist(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
     let key = key(&arguments[0])?;
-    let has_ttl = view.entry(&key)?.is_some_and(|entry| entry.ttl_ms.is_some());
+    let has_ttl = view.outline(&key)?.is_some_and(|entry| entry.ttl_ms.is_some());
     if has_ttl {
         view.expire(&key, None)?;
     }

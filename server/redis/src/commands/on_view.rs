@@ -17,7 +17,7 @@ pub(super) fn run(plan: Plan, arguments: &[Bytes], view: &mut Overlay) -> Result
     let mut direct = Direct::default();
     let mut outcome = plan(arguments, &mut direct)?;
     if outcome == Outcome::NeedsRead {
-        direct.first_entry = Some(view.entry(&key(&arguments[0])?)?.cloned());
+        direct.first_entry = Some(view.outline(&key(&arguments[0])?)?.cloned());
         outcome = plan(arguments, &mut direct)?;
     }
     let mut succeeded = true;

@@ -78,8 +78,9 @@ fn work_on_keys_reads_no_values() {
         check(&format!("SELECT {bucket}"));
         reads.iter().for_each(|lines| check(lines));
     }
-    for command in ["TYPE", "TTL", "STRLEN", "EXISTS", "DEL"] {
-        check(&format!("EVAL \"for n = 0, {} do redis.call('{command}', 's' .. n) end\" 0", KEYS / 2 - 1));
+    let calls = ["TYPE", "TTL", "STRLEN", "EXISTS", "PERSIST"].map(|command| format!("'{command}', key"));
+    for call in calls.into_iter().chain(["'EXPIRE', key, 9, 'XX'", "'DEL', key"].map(String::from)) {
+        check(&format!("EVAL \"for n = 0, {} do local key = 's' .. n redis.call({call}) end\" 0", KEYS / 2 - 1));
     }
     check(&format!("DEL{keys}"));
     check("FLUSHDB");
