@@ -5,6 +5,9 @@
 //! less than this reserve transfers its leadership. If too few members have enough space, leaders
 //! refuse writes that add data; deletes still work. A node that has used most of its reserve
 //! accepts no writes. When it has space again, it catches up as after any absence.
+//!
+//! The store's indexes grow with its data, and stay in memory. A node whose indexes outgrow their part of its memory
+//! budget has no space for more data either, so it acts and reports to its peers in the same way.
 
 use std::fmt;
 
@@ -88,30 +91,70 @@ impl DiskSpace {
     }
 }
 
+/// The memory that a node's store keeps for all of its tables.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct IndexMemory {
+    /// What the indexes take now.
+    pub used_bytes: u64,
+    /// Their part of the memory budget.
+    pub max_bytes: u64,
+}
+
+impl IndexMemory {
+    /// Returns the level of a disk whose reserve is as large as the part of the indexes, and begins where that ends.
+    fn level(self, before: DiskSpaceLevel) -> DiskSpaceLevel {
+        let free_bytes = self.max_bytes.saturating_mul(2).saturating_sub(self.used_bytes);
+        DiskSpace { free_bytes, reserve_bytes: self.max_bytes }.level(before)
+    }
+}
+
 /// The disk space of this node, and of the members that this shard leads or follows.
 #[derive(Debug, Default)]
 pub(crate) struct DiskSpaces {
     own: DiskSpace,
-    level: DiskSpaceLevel,
+    disk_level: DiskSpaceLevel,
+    indexes: IndexMemory,
+    index_level: DiskSpaceLevel,
     /// The last report to the leaders, and its time.
     last_report: (DiskSpaceLevel, u64),
     /// Peers with low disk space, and until when their report is valid.
     peers: SortedMap<NodeId, (DiskSpaceLevel, u64)>,
-    /// The number of refused writes.
-    pub refused: u64,
+    /// The number of writes that were refused for the disks, and for the indexes.
+    refused_for_disks: u64,
+    refused_for_indexes: u64,
 }
 
 impl DiskSpaces {
     /// Updates the disk space of this node. Returns the level if it has changed.
     pub(crate) fn update(&mut self, space: DiskSpace) -> Option<DiskSpaceLevel> {
-        let level = space.level(self.level);
+        let level = space.level(self.disk_level);
         self.own = space;
-        (std::mem::replace(&mut self.level, level) != level).then_some(level)
+        (std::mem::replace(&mut self.disk_level, level) != level).then_some(level)
+    }
+
+    /// Updates the memory of this node's indexes.
+    pub(crate) fn update_indexes(&mut self, indexes: IndexMemory) {
+        self.index_level = indexes.level(self.index_level);
+        self.indexes = indexes;
+    }
+
+    /// Returns how much space this node has for data, by its disks and by its indexes.
+    fn level(&self) -> DiskSpaceLevel {
+        self.disk_level.max(self.index_level)
+    }
+
+    /// Counts a write that was [refused](Verdict::Refuse).
+    pub(crate) fn count_refusal(&mut self) {
+        if self.index_level > self.disk_level {
+            self.refused_for_indexes += 1;
+        } else {
+            self.refused_for_disks += 1;
+        }
     }
 
     /// The disk space of this node.
     pub(crate) fn own(&self) -> (DiskSpace, DiskSpaceLevel) {
-        (self.own, self.level)
+        (self.own, self.disk_level)
     }
 
     /// Records the report of a peer.
@@ -126,12 +169,12 @@ impl DiskSpaces {
     pub(crate) fn tick(&mut self, now_ms: u64) -> Option<DiskSpaceLevel> {
         self.peers.retain(|_, (_, until_ms)| now_ms < *until_ms);
         let (level, at_ms) = self.last_report;
-        let is_due = self.level != DiskSpaceLevel::Enough && now_ms >= at_ms + REPORT_EVERY_MS;
-        if self.level == level && !is_due {
+        let is_due = self.level() != DiskSpaceLevel::Enough && now_ms >= at_ms + REPORT_EVERY_MS;
+        if self.level() == level && !is_due {
             return None;
         }
-        self.last_report = (self.level, now_ms);
-        Some(self.level)
+        self.last_report = (self.level(), now_ms);
+        Some(self.level())
     }
 
     /// The last known level of a peer.
@@ -141,24 +184,30 @@ impl DiskSpaces {
 
     /// Returns whether this node has too little disk space to accept writes.
     pub(crate) fn is_exhausted(&self) -> bool {
-        self.level == DiskSpaceLevel::Exhausted
+        self.level() == DiskSpaceLevel::Exhausted
     }
 
     /// Returns whether this node has less free disk space than its reserve.
     pub(crate) fn is_short(&self) -> bool {
-        self.level != DiskSpaceLevel::Enough
+        self.level() != DiskSpaceLevel::Enough
     }
 
     /// The used part of the reserve, and the number of refused writes.
     pub(crate) fn limit(&self) -> LimitStatus {
         let DiskSpace { free_bytes, reserve_bytes } = self.own;
         let used = reserve_bytes.saturating_sub(free_bytes);
-        LimitStatus { name: "disk_reserve", used, max: reserve_bytes, refused: self.refused }
+        LimitStatus { name: "disk_reserve", used, max: reserve_bytes, refused: self.refused_for_disks }
+    }
+
+    /// The memory of the indexes, and the number of writes that were refused for it.
+    pub(crate) fn index_limit(&self) -> LimitStatus {
+        let IndexMemory { used_bytes, max_bytes } = self.indexes;
+        LimitStatus { name: "index_bytes", used: used_bytes, max: max_bytes, refused: self.refused_for_indexes }
     }
 
     /// Decides about a write to a group that `own` leads, by the disk space of the group's voters.
     pub(crate) fn judge(&self, command: &Command, own: NodeId, voters: impl FnOnce() -> Vec<NodeId>) -> Verdict {
-        if self.level == DiskSpaceLevel::Enough && self.peers.is_empty() {
+        if self.level() == DiskSpaceLevel::Enough && self.peers.is_empty() {
             return Verdict::Accept;
         }
         let worst = match command.write.space_needed() {
@@ -167,20 +216,24 @@ impl DiskSpaces {
             SpaceNeeded::OnDisk | SpaceNeeded::InBucket => DiskSpaceLevel::Enough,
         };
         let voters = voters();
-        let is_short = |voter: NodeId| if voter == own { self.level > worst } else { self.of_peer(voter) > worst };
+        let is_short = |voter: NodeId| if voter == own { self.level() > worst } else { self.of_peer(voter) > worst };
         let short: Vec<NodeId> = voters.iter().copied().filter(|voter| is_short(*voter)).collect();
         let have_majority = 2 * (voters.len() - short.len()) > voters.len();
         if have_majority {
             return if is_short(own) { Verdict::WaitForOtherLeader } else { Verdict::Accept };
         }
+        if self.index_level > worst.max(self.disk_level) {
+            return Verdict::Refuse(self.refusal_for_indexes(own));
+        }
         let short: Vec<String> = short.iter().map(NodeId::to_string).collect();
         let names = format!("{} {}", if short.len() == 1 { "node" } else { "nodes" }, short.join(", "));
         let have = match (short.len(), self.own) {
-            (1, own) => {
+            (1, own) if self.disk_level > worst => {
                 let (free, reserve) = (Bytes(own.free_bytes), Bytes(own.reserve_bytes));
                 format!("{free} of free disk space, less than its reserve of {reserve}")
             }
-            _ => "less free disk space than their reserve".to_owned(),
+            _ if self.disk_level > worst => "less free disk space than their reserve".to_owned(),
+            _ => "too little memory for indexes (--memory), or less free disk space than the reserve".to_owned(),
         };
         let verb = if short.len() == 1 { "has" } else { "have" };
         let kept = match worst {
@@ -190,6 +243,19 @@ impl DiskSpaces {
             _ => "all writes are refused until more is free; reads still work",
         };
         Verdict::Refuse(Error::QuotaExceeded(format!("{names} {verb} {have} (--min-free-disk): {kept}")))
+    }
+
+    fn refusal_for_indexes(&self, own: NodeId) -> Error {
+        let used = Bytes(self.indexes.used_bytes);
+        let max = Bytes(self.indexes.max_bytes);
+        let kept = match self.index_level {
+            DiskSpaceLevel::Exhausted => "all writes are refused until the node has more --memory; reads still work",
+            DiskSpaceLevel::Enough | DiskSpaceLevel::Low => {
+                "writes that add data are refused until the node has more --memory or fewer keys; reads and deletes \
+                 still work"
+            }
+        };
+        Error::QuotaExceeded(format!("the indexes of node {own} take {used} of memory, and may take {max}: {kept}"))
     }
 }
 
@@ -381,6 +447,24 @@ mod tests {
         assert_eq!(error.to_string(), expected);
         disk_spaces.update(space(10));
         assert_eq!(judged(&disk_spaces, &[1]), ["refuse", "refuse", "accept"]);
+    }
+
+    #[test]
+    fn indexes_that_outgrow_their_memory_act_like_a_disk_with_low_space() {
+        let mut disk_spaces = DiskSpaces::default();
+        let mut judged_at = |used: u64| {
+            disk_spaces.update_indexes(IndexMemory { used_bytes: used * MIB, max_bytes: 32 * MIB });
+            assert_eq!(disk_spaces.own().1, DiskSpaceLevel::Enough);
+            (judged(&disk_spaces, &[1]), judged(&disk_spaces, &[1, 2, 3])[0], disk_spaces.tick(0))
+        };
+        let low = ["refuse", "accept", "accept"];
+        assert_eq!(judged_at(32), (["accept"; 3], "accept", None));
+        assert_eq!(judged_at(33), (low, "wait", Some(DiskSpaceLevel::Low)));
+        assert_eq!(judged_at(25), (low, "wait", None));
+        assert_eq!(judged_at(24), (["accept"; 3], "accept", Some(DiskSpaceLevel::Enough)));
+        assert_eq!(judged_at(57), (["refuse", "refuse", "accept"], "wait", Some(DiskSpaceLevel::Exhausted)));
+        let Verdict::Refuse(error) = disk_spaces.judge(&put(), OWN, || vec![OWN]) else { panic!("they are too large") };
+        assert!(error.to_string().contains("take 57 MiB of memory, and may take 32 MiB"), "{error}");
     }
 
     #[test]

@@ -121,6 +121,7 @@ pub mod internal {
         ChunkStart, CopyMessage, CopyProblem, CopyStage, CopyStatus, CopyWarning, RestartReason, SpoolBlock, SpoolDone,
         SpoolJob,
     };
+    pub use crate::disk_space::IndexMemory;
     pub use crate::input::Input;
     pub use crate::knobs::Knob;
     pub use crate::machine::eviction::mark_default_ttls;

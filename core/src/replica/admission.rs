@@ -103,7 +103,7 @@ impl Replica {
             Verdict::Accept => Ok(()),
             Verdict::WaitForOtherLeader => Err(Error::NoLeader),
             Verdict::Refuse(error) => {
-                turn.disk_spaces.refused += 1;
+                turn.disk_spaces.count_refusal();
                 Err(error)
             }
         }

@@ -1,6 +1,6 @@
 //! Transfers leadership and informs leaders when the disk space of this node is low.
 
-use crate::disk_space::{DiskSpace, DiskSpaceLevel};
+use crate::disk_space::{DiskSpace, DiskSpaceLevel, IndexMemory};
 use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::shard::Shard;
@@ -20,6 +20,11 @@ impl Shard {
         }
     }
 
+    /// Takes the current memory of the store's indexes.
+    pub(super) fn update_index_memory(&mut self, memory: IndexMemory) {
+        self.disk_spaces.update_indexes(memory);
+    }
+
     /// Reports low disk space to its leaders and followers, and transfers leadership to members with
     /// enough disk space.
     pub(super) fn manage_disk_space(&mut self, now: Tick, out: &mut Vec<Output>) {
@@ -36,7 +41,7 @@ impl Shard {
             }
         }
         let timing = &self.config.timing;
-        let is_short = self.disk_spaces.own().1 != DiskSpaceLevel::Enough && !is_on(Mutation::FullDiskLeads);
+        let is_short = self.disk_spaces.is_short() && !is_on(Mutation::FullDiskLeads);
         if !is_short || now.mono_ms < self.low_space_transfer_ms + timing.election_ms() {
             return;
         }

@@ -53,10 +53,12 @@ impl Shard {
         }
     }
 
-    /// Returns whether no request waits for a message that this shard sends.
-    pub(super) fn can_wait(&self, envelope: &Envelope) -> bool {
+    /// Returns whether a message that this shard sends may wait a moment for others to the same peer.
+    pub(super) fn can_wait(&self, peer: NodeId, envelope: &Envelope) -> bool {
         let Body::Raft(message) = &envelope.body else { return false };
-        self.replicas.get(&envelope.group).is_some_and(|replica| replica.raft.can_wait(message))
+        // No write waits for a standby, so the voters get their messages first.
+        self.members.as_ref().is_some_and(|members| members.is_standby(peer))
+            || self.replicas.get(&envelope.group).is_some_and(|replica| replica.raft.can_wait(message))
     }
 
     /// There is a new link to a peer.

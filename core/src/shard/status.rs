@@ -135,6 +135,7 @@ impl Shard {
             self.backlog.limit(),
             limit("views", views, VIEWS_MAX, views_refused),
             self.disk_spaces.limit(),
+            self.disk_spaces.index_limit(),
         ]
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::copies::{CopyMessage, SpoolDone};
+use crate::disk_space::IndexMemory;
 use crate::error::Error;
 use crate::executor::{FinishedRound, Message, Task};
 use crate::input::Input;
@@ -23,6 +24,7 @@ pub struct Inbox {
     of_tasks: Vec<TaskInput>,
     of_spool: Vec<SpoolDone>,
     of_copies: Vec<(NodeId, CopyMessage)>,
+    index_memory: Option<IndexMemory>,
     requests: usize,
 }
 
@@ -75,6 +77,12 @@ impl Inbox {
         self.of_spool.push(done);
     }
 
+    /// Sets the memory of the store's indexes, which the next turn takes.
+    #[doc(hidden)]
+    pub fn set_index_memory(&mut self, memory: IndexMemory) {
+        self.index_memory = Some(memory);
+    }
+
     fn count_request(&mut self) -> Result<(), Error> {
         if self.requests >= REQUESTS_PENDING_MAX {
             return Err(Error::Overloaded(format!("{REQUESTS_PENDING_MAX} requests are waiting, the maximum")));
@@ -96,6 +104,9 @@ impl Inbox {
 
 /// Runs one turn. `out` is a reusable buffer. It is empty before and after.
 pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Output>, effects: &mut impl Effects) {
+    if let Some(memory) = inbox.index_memory.take() {
+        shard.update_index_memory(memory);
+    }
     for input in inbox.inputs.drain(..) {
         shard.receive(now, input, out);
     }
@@ -116,7 +127,7 @@ pub fn turn(shard: &mut Shard, now: Tick, inbox: &mut Inbox, out: &mut Vec<Outpu
     shard.perform_copy_outputs(effects);
     for output in out.drain(..) {
         match output {
-            Output::Send(peer, envelope) if shard.can_wait(&envelope) => effects.send_lazily(peer, envelope),
+            Output::Send(peer, envelope) if shard.can_wait(peer, &envelope) => effects.send_lazily(peer, envelope),
             output => effects.perform(output),
         }
     }

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
-use drey_core::internal::StoreMemory;
+use drey_core::internal::{IndexMemory, StoreMemory};
 
 use crate::NodeHandle;
 
@@ -34,6 +34,15 @@ impl ShardMemory {
     }
 }
 
+fn index_bytes(node: &NodeHandle) -> usize {
+    node.shared.metrics.iter().map(|metrics| metrics.memory.stored().0.index_bytes).max().unwrap_or(0)
+}
+
+/// Returns the memory of the store's indexes, as it was a few seconds ago, and their part of the budget.
+pub(crate) fn index_memory(node: &NodeHandle) -> IndexMemory {
+    IndexMemory { used_bytes: index_bytes(node) as u64, max_bytes: node.shared.index_bytes_max }
+}
+
 /// Returns the name and the size of each part of a node's memory that no limit counts. Some are a few seconds old.
 pub fn memory_in_use(node: &NodeHandle) -> Vec<(&'static str, u64)> {
     let shards = || node.shared.metrics.iter().map(|metrics| &metrics.memory);
@@ -42,7 +51,7 @@ pub fn memory_in_use(node: &NodeHandle) -> Vec<(&'static str, u64)> {
         ("program", crate::metrics::usage::mapped_file_bytes()),
         ("store_buffers", stores().map(|store| store.own_bytes).sum()),
         ("store_caches", stores().map(|store| store.cache_bytes).max().unwrap_or(0)),
-        ("store_indexes", stores().map(|store| store.index_bytes).max().unwrap_or(0)),
+        ("store_indexes", index_bytes(node)),
         ("log", shards().map(|shard| shard.log_bytes.load(Relaxed)).sum()),
         ("changes", shards().map(|shard| shard.stored().1).sum()),
         ("scan_views", shards().map(|shard| shard.scan_view_bytes.load(Relaxed)).sum()),

@@ -175,6 +175,11 @@ impl MemoryPlan {
         self.budget / 24
     }
 
+    /// Returns the part for the store's indexes. The value cache gives way to them, and above it writes are refused.
+    pub(crate) fn index_bytes(self) -> u64 {
+        self.budget / 4
+    }
+
     /// Returns the part for the entries that slow members still need.
     pub(crate) fn catch_up_bytes(self) -> u64 {
         self.budget / 16

@@ -15,6 +15,7 @@ use crate::config::Config;
 use crate::files::ballast::{Ballast, Disk};
 use crate::files::log_scrub::{DamagedSegment, LogScrub};
 use crate::files::{disk_space, identity};
+use crate::memory::in_use::index_memory;
 use crate::metrics::activity::Recorder;
 use crate::metrics::usage::Usage;
 use crate::settings::LiveSettings;
@@ -114,7 +115,8 @@ fn wait_and_watch_space(
 /// A shard whose mailbox is full gets the next measurement.
 fn tell_space(node: &NodeHandle, space: DiskSpace) {
     node.shared.is_below_disk_reserve.store(space.free_bytes < space.reserve_bytes, Ordering::Relaxed);
-    node.mailboxes.iter().for_each(|mailbox| drop(mailbox.send(Mail::DiskSpace(space))));
+    let indexes = index_memory(node);
+    node.mailboxes.iter().for_each(|mailbox| drop(mailbox.send(Mail::Space(space, indexes))));
 }
 
 /// Verifies the next part of the log. Damage does not affect a running node, which has these

@@ -64,6 +64,8 @@ pub(crate) struct Shared {
     pub has_served: AtomicBool,
     /// Whether the last measurement found less free disk space than the reserve.
     pub is_below_disk_reserve: AtomicBool,
+    /// The part of the memory budget for the indexes of the store.
+    pub index_bytes_max: u64,
     /// The programs of the peers, as of their latest links.
     pub programs: Mutex<BTreeMap<NodeId, Program>>,
     /// The number of shards that still need the log's earlier epochs.

@@ -105,6 +105,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         linked_processes: Mutex::default(),
         has_served: AtomicBool::new(false),
         is_below_disk_reserve: AtomicBool::new(false),
+        index_bytes_max: MemoryPlan::current().index_bytes(),
         programs: Mutex::default(),
         need_earlier_epochs: AtomicU32::new(shards),
         is_invited: AtomicBool::new(false),

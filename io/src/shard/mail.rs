@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drey_core::config::LiveSettings;
 use drey_core::executor::{FinishedRound, Task};
+use drey_core::internal::IndexMemory;
 use drey_core::internal::{Envelope, Operation, SpoolDone};
 use drey_core::system::Members;
 use drey_core::wire::Notice;
@@ -47,8 +48,8 @@ pub(crate) enum Mail {
     Stored(Stored),
     /// The result of a job of the spool.
     Spool(SpoolDone),
-    /// The free space on the disks.
-    DiskSpace(DiskSpace),
+    /// The free space on the disks, and the memory of the store's indexes.
+    Space(DiskSpace, IndexMemory),
     /// Settings that the operator has changed.
     Settings(LiveSettings),
     /// The request to stop.

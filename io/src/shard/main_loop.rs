@@ -176,7 +176,10 @@ pub(crate) async fn take_mail(
                 handle.inbox.borrow_mut().spool_done(done);
                 handle.arrived.notify();
             }
-            Mail::DiskSpace(space) => handle.push(Input::DiskSpace(space)),
+            Mail::Space(disks, indexes) => {
+                handle.inbox.borrow_mut().set_index_memory(indexes);
+                handle.push(Input::DiskSpace(disks));
+            }
             Mail::Settings(settings) => handle.push(Input::Settings(settings)),
             Mail::Stop => {
                 handle.stopping.set(true);
