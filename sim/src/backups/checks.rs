@@ -174,14 +174,17 @@ impl Backups {
         holed.0.borrow_mut().remove(&self.own(&holed).path(taken));
         let Ok(other) = self.inventory(&holed, group).plan_at(time_ms) else { return Ok(()) };
         let (found, _) = self.restore(&holed, group, &other, Until::TimeMs(time_ms))?;
-        // It may lack an entry that was proposed before that time, but applied later.
-        let skipped =
-            self.applied_ms.range((group, found.min(expected))..=(group, expected)).find(|((_, at), applied_ms)| {
-                at.time_ms > found.time_ms
-                    && at.time_ms <= expected.time_ms
-                    && **applied_ms + CLOCK_SKEW_MS_MAX < time_ms
-            });
-        ensure(skipped.is_none(), NO_HOLE, || format!("at {time_ms}: {skipped:?} is lost without {taken}"))
+        // A stamp is late by the time that its leader has needed to ask for the wall clocks, so it can be later than
+        // the next leader's. A restore ends at such a stamp, and `check_time` bounds what that may cost.
+        let lacking = self.applied_ms.range((group, found.min(expected))..=(group, expected));
+        let mut lacking = lacking.take_while(|((_, at), _)| at.time_ms <= time_ms);
+        // It may also lack an entry that was proposed before that time, but applied later.
+        let skipped = lacking.find(|((_, at), applied_ms)| {
+            at.time_ms > found.time_ms && at.time_ms <= expected.time_ms && **applied_ms + CLOCK_SKEW_MS_MAX < time_ms
+        });
+        ensure(skipped.is_none(), NO_HOLE, || {
+            format!("at {time_ms}: {skipped:?} is lost without {taken}\n{other:?} leads to {found:?}")
+        })
     }
 
     /// Restores to a time. That has each write from before it whose own stamp is right, or fails, or warns.
