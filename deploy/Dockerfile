@@ -13,6 +13,8 @@ ARG BASE=gcr.io/distroless/cc-debian12:nonroot
 FROM rust:1-bookworm AS build
 WORKDIR /drey
 COPY . .
+# `drey --version` shows it: --build-arg DREY_COMMIT=$(git rev-parse --short=8 HEAD)
+ARG DREY_COMMIT
 RUN CARGO_PROFILE_DIST_STRIP=debuginfo cargo build --profile dist -p drey-server \
  && mkdir -p /image/root \
  && mkdir -m 700 /image/root/data \

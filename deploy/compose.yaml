@@ -6,6 +6,7 @@
 #   docker compose -f deploy/compose.yaml exec n1 drey cluster
 #
 # Every node serves all clients. The ports are 9000 to 9002 on this machine's loopback interface.
+# DREY_REDIS_ADVERTISE sends Sentinel's clients to these ports. Remove it if those clients run in containers beside the nodes.
 
 x-node: &node
   image: drey
@@ -23,17 +24,17 @@ x-settings: &settings
 services:
   n1:
     <<: *node
-    environment: {<<: *settings, DREY_NAME: n1, DREY_ADVERTISE: "n1:9000"}
+    environment: {<<: *settings, DREY_NAME: n1, DREY_ADVERTISE: "n1:9000", DREY_REDIS_ADVERTISE: "127.0.0.1:9000"}
     ports: ["127.0.0.1:9000:9000"]
     volumes: ["n1:/data"]
   n2:
     <<: *node
-    environment: {<<: *settings, DREY_NAME: n2, DREY_ADVERTISE: "n2:9000"}
+    environment: {<<: *settings, DREY_NAME: n2, DREY_ADVERTISE: "n2:9000", DREY_REDIS_ADVERTISE: "127.0.0.1:9001"}
     ports: ["127.0.0.1:9001:9000"]
     volumes: ["n2:/data"]
   n3:
     <<: *node
-    environment: {<<: *settings, DREY_NAME: n3, DREY_ADVERTISE: "n3:9000"}
+    environment: {<<: *settings, DREY_NAME: n3, DREY_ADVERTISE: "n3:9000", DREY_REDIS_ADVERTISE: "127.0.0.1:9002"}
     ports: ["127.0.0.1:9002:9000"]
     volumes: ["n3:/data"]
 

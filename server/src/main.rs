@@ -9,6 +9,7 @@ use rustix::process::umask;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
+    drey_cli::internal::set_commit(env!("DREY_COMMIT"));
     let cli = match cli::parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),

@@ -39,6 +39,7 @@ mod resp;
 mod shell;
 #[cfg(feature = "terminal-ui")]
 mod top;
+mod version;
 
 pub use access::cert::{CertCommand, cert};
 pub use access::credentials::{TlsArgs, TokenArgs, read_token};
@@ -68,4 +69,5 @@ pub mod internal {
     pub use crate::config::stray_variables::stray_variables;
     pub use crate::options::failover::FailoverArgs;
     pub use crate::options::settings::Settings;
+    pub use crate::version::set_commit;
 }

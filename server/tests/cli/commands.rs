@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::ffi::OsStringExt;
 use std::process::Stdio;
 
-use crate::support::command_line::{command, drey, finish};
+use crate::support::command_line::{Home, command, drey, finish};
 use crate::support::fake::{Cluster, Fault};
 
 #[test]
@@ -456,4 +456,16 @@ fn on_terminal(cluster: &Cluster, line: &str) -> String {
     drop(std::fs::File::from(ours).read_to_end(&mut written));
     assert!(child.wait().expect("it ends").success(), "{}", String::from_utf8_lossy(&written));
     String::from_utf8(written).expect("UTF-8")
+}
+
+#[test]
+fn the_version_names_the_data_format() {
+    let home = Home::new();
+    let format = drey_core::wire::format::FORMAT;
+    let line = home.drey("--version").done().text().trim().to_owned();
+    assert!(line.starts_with(&format!("drey {} (", env!("CARGO_PKG_VERSION"))), "{line}");
+    assert!(line.ends_with(&format!("data format {format})")), "{line}");
+    assert_eq!(home.drey("version --output text").done().text().trim(), line);
+    let shown = home.drey("version").done().json();
+    assert_eq!((&shown["version"], &shown["format"]), (&env!("CARGO_PKG_VERSION").into(), &format.into()));
 }

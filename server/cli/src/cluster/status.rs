@@ -1,7 +1,7 @@
 //! `drey node` and `drey cluster`: the status of one node, and of the cluster as that node sees it.
 
 use drey_client::proto::{Finding, StatusResponse};
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::internal::sorted::{IndirectSort, SortedMap};
 use drey_service::internal::findings_of_cluster;
 use drey_service::json::copies::{CopyView, WithCopies};
 use drey_service::json::former_names::WithFormerNames;
@@ -100,6 +100,7 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
         context.output.line("")?;
     }
     let mut troubles = describe_groups(&view.groups);
+    troubles.extend(describe_versions(view.members.iter().map(|member| (member.name, member.version))));
     if let Some(lost) = view.members.iter().find(|member| !member.reachable) {
         troubles.push(format!("try: check the network of {}, or start it again", lost.name));
         let own = status.members.iter().find(|member| member.id == status.node);
@@ -150,6 +151,17 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
         context.output.line(&format!("{} copies are in progress. --output json lists them.", cluster.copies.len()))?;
     }
     Ok(exit)
+}
+
+/// Returns a line that names the members of each version, if they differ. An unknown version is empty.
+fn describe_versions<'a>(members: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
+    let mut names_by_version: SortedMap<&str, Vec<&str>> = SortedMap::new();
+    for (name, version) in members.filter(|(_, version)| !version.is_empty()) {
+        names_by_version.entry(version).or_default().push(name);
+    }
+    let parts: Vec<_> =
+        names_by_version.iter().map(|(version, names)| format!("{version} on {}", names.join(", "))).collect();
+    (parts.len() > 1).then(|| printable(format!("members run different versions: {}", parts.join("; ")).as_bytes()))
 }
 
 /// Returns a line for each kind of trouble that groups have.
@@ -246,5 +258,18 @@ fn describe_format(cluster: &ClusterView<'_>) -> String {
     match reasons.is_empty() {
         true => format!("data format {format}, and {next} in a moment"),
         false => format!("data format {format}, not {next} yet ({})", reasons.join("; ")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn members_are_named_only_if_their_known_versions_differ() {
+        let described = |versions: [&'static str; 3]| describe_versions(["n1", "n2", "n3"].into_iter().zip(versions));
+        assert_eq!(described(["0.1.5", "", "0.1.5"]), None);
+        let expected = "members run different versions: 0.1.0 on n2; 0.1.5 on n1, n3";
+        assert_eq!(described(["0.1.5", "0.1.0", "0.1.5"]).as_deref(), Some(expected));
     }
 }

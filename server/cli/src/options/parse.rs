@@ -19,6 +19,7 @@ use crate::history::HistoryCommand;
 use crate::live::load::LoadCommand;
 use crate::manage::ManageCommand;
 use crate::output::note;
+use crate::version;
 use crate::{BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs};
 use drey_service::internal::FINDING_KINDS;
 
@@ -26,7 +27,7 @@ use drey_service::internal::FINDING_KINDS;
 const HINT: &str = "For more information, try";
 
 /// The commands that do not connect to a cluster. Their help hides `REMOTE_OPTIONS`.
-const LOCAL: [&str; 12] = [
+const LOCAL: [&str; 13] = [
     "start",
     "demo",
     "secret",
@@ -39,6 +40,7 @@ const LOCAL: [&str; 12] = [
     "config example",
     "completions",
     "man",
+    "version",
 ];
 const REMOTE_OPTIONS: [&str; 4] = ["context", "server", "timeout", "token_file"];
 
@@ -62,7 +64,7 @@ pub fn command_groups(drey: &Command) -> Vec<(&'static str, Vec<String>)> {
         ("Live", [names::<LiveCommand>(), names::<LoadCommand>()].concat()),
         ("Backups", words(&["backup", "snapshot"])),
         ("Files of a stopped node", words(&["check", "recover", "log"])),
-        ("Installation", words(&["completions", "man"])),
+        ("Installation", words(&["completions", "man", "version"])),
     ];
     let is_shown = |command: &&Command| !command.is_hide_set() && command.get_name() != "help";
     let names = drey.get_subcommands().filter(is_shown).map(|command| command.get_name().to_owned());
@@ -133,7 +135,7 @@ pub(crate) fn definition() -> Command {
     let wait = wait.help("With --can-stop, wait until the member can stop, however long that takes");
     let drey = Cli::command().arg(contexts::option()).subcommand(contexts::command::definition());
     let drey = CompareCommand::augment_subcommands(HistoryCommand::augment_subcommands(drey));
-    let drey = ManageCommand::add_to(LoadCommand::augment_subcommands(drey));
+    let drey = version::add_to(ManageCommand::add_to(LoadCommand::augment_subcommands(drey)));
     paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.args([check, strict, except, can_stop, wait])))
 }
 
@@ -148,6 +150,7 @@ enum Parsed {
     History(CommonArgs, Given, HistoryCommand),
     Compare(CommonArgs, Given, CompareCommand),
     Manage(CommonArgs, Given, ManageCommand),
+    Version(CommonArgs),
 }
 
 impl Parsed {
@@ -203,6 +206,10 @@ impl Parsed {
                 given.apply(&mut common)?;
                 crate::context::run_with(&common, false, async |it| command.run(it).await).map(|()| Err(Exit::Success))
             }
+            Parsed::Version(common) => match version::print(&common) {
+                Err(failure) if !failure.is_closed_pipe() => Err(failure),
+                _ => Ok(Err(Exit::Success)),
+            },
             Parsed::Context(common, given, command) => command.run(common, given).map(|()| Err(Exit::Success)),
         }
     }
@@ -252,6 +259,7 @@ fn read(words: &[OsString]) -> Result<Parsed, Refusal> {
             let asked = CompareCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;
             return Ok(Parsed::Compare(common()?, given, asked));
         }
+        Some(("version", _)) => return Ok(Parsed::Version(common()?)),
         Some(("context", options)) => {
             let asked =
                 options.subcommand().map_or(Ok(ContextCommand::Ls), |_| ContextCommand::from_arg_matches(options));
