@@ -1,6 +1,6 @@
 //! The write-ahead log of a shard: the Raft logs and hard states of all its replicas, in one
 //! sequence of segments. This folder has the formats and the rules, and touches no files.
-//! `docs/log-format.md` shows the bytes.
+//! `docs/design/log-format.md` shows the bytes.
 //!
 //! [`LogWriter`] writes the log. [`LogScan`] reads it at the start of a node. [`retention`] decides
 //! what must happen before a segment is deleted.

@@ -10,7 +10,7 @@ use super::node::{CLUSTER, NODE, Node, Written, recover};
 
 /// The size of the used part of a segment's header.
 const HEADER_BYTES: usize = 68;
-/// The size of a batch's header, and the positions of its fields, as `docs/log-format.md` shows
+/// The size of a batch's header, and the positions of its fields, as `docs/design/log-format.md` shows
 /// them.
 const BATCH_HEADER_BYTES: usize = 96;
 const PAYLOAD_BYTES_AT: usize = 64;

@@ -162,7 +162,7 @@ impl Batch {
         self.with(key, |key| BatchOp::Expire { key, ttl_ms: ttl.map(whole_ms) })
     }
 
-    /// Deletes the keys of a range, at most 10,000.
+    /// Deletes the keys of a range, at most 250,000 for the whole write.
     #[must_use]
     pub fn delete_range<K: AsRef<[u8]>>(self, range: impl RangeBounds<K>) -> Batch {
         self.op(key_range(&range).map(|range| BatchOp::DeleteRange { range, return_keys: false }))

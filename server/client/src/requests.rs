@@ -103,7 +103,7 @@ impl Batch {
         self.op(op::Op::Expire(proto::ExpireOp { key: key.into(), ttl_ms: time_to_live.map(whole_ms) }))
     }
 
-    /// Adds the deletion of all keys of a range, at most 10,000.
+    /// Adds the deletion of all keys of a range, at most 250,000 for the whole write.
     #[must_use]
     pub fn delete_range(self, range: KeyRange) -> Batch {
         self.op(op::Op::DeleteRange(proto::RangeOp { range: Some(range), return_keys: false }))

@@ -10,12 +10,13 @@ use drey_core::{Error, Version};
 const INTRODUCTION: &str = "\
 # Errors
 
-Every error has a stable name, which is the same in all protocols. This page is made from the
-program: do not edit it.
+Every error of drey's own APIs has a stable name. This page is made from the program: do not edit it.
 
 - **gRPC** sends the name in the metadata `drey-error`, beside the status.
 - **REST** sends it in the body, as `error.code` ([example](rest.md#errors)).
-- **Redis** sends the code at the start of the message ([what to do](redis.md#errors)).
+- **Redis** sends no name, but the code of the table at the start of the message ([what to do](redis.md#errors)).
+- **The APIs of [etcd](etcd.md) and [Consul](consul.md)** send the errors that their clients know, such as
+  `etcdserver: no leader`.
 - **The command line** prints it, and ends with the exit code.
 
 A client may repeat a call if the last column says *yes*. With exit code 5, remove the cause first:
@@ -115,6 +116,6 @@ fn describe(code: Code) -> (&'static str, Option<Error>) {
         Code::Unimplemented => ("The server does not know the call", None),
         Code::Internal => ("The server has a bug", None),
         Code::Unreachable => ("No node accepted a connection; nothing was sent", None),
-        Code::Unavailable => ("The node stopped before it answered a read", None),
+        Code::Unavailable => ("The node stopped before it answered; a write may have been applied", None),
     }
 }

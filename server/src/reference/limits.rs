@@ -117,6 +117,12 @@ const CALLS: &[Row] = &[
         ),
         "The setting can only lower the limit. It excludes JSON's escapes. Scans are streamed, and have no limit.",
     ),
+    ("ranges that a batch or a transaction deletes", Count(limits::BATCH_RANGES_MAX), ""),
+    (
+        "a call in the stream `Kv.Pipeline`",
+        Bytes(drey_client::PIPELINED_BYTES_MAX),
+        "Send a larger call by itself. The Rust client does that.",
+    ),
     (
         "keys that the range deletes of one write remove",
         Count(limits::DELETE_RANGE_KEYS_MAX),

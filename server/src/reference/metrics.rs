@@ -12,7 +12,7 @@ const INTRODUCTION: &str = "\
 # Metrics
 
 Each node serves these at `/metrics`, for Prometheus. This page is made from the program: do not
-edit it. [Operations](operations.md#metrics) says which of them to watch, and what is normal.
+edit it. [Monitoring](monitoring.md#metrics) says which of them to watch, and what is normal.
 
 A histogram `NAME` has the series `NAME_bucket`, `NAME_sum` and `NAME_count`.
 

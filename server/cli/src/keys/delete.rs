@@ -48,7 +48,7 @@ pub struct DeleteArgs {
     /// keys. With it, other clients see the range while a part of it is gone.
     #[arg(long, conflicts_with_all = ["all", "if_version"], help_heading = "Many keys at once")]
     in_steps: bool,
-    /// Print the deleted keys, at most 10,000
+    /// Print the deleted keys
     #[arg(long, conflicts_with_all = ["in_steps", "if_version"], help_heading = "Many keys at once")]
     return_keys: bool,
 }

@@ -301,7 +301,7 @@ pub struct PutOp {
     pub value: ::prost::bytes::Bytes,
     #[prost(uint64, optional, tag = "3")]
     pub ttl_ms: ::core::option::Option<u64>,
-    /// If the key exists, it keeps its time to live. Excludes `ttl_ms`.
+    /// If the key exists, it keeps its time to live, and its lease. Excludes `ttl_ms`.
     #[prost(bool, tag = "4")]
     pub keep_ttl: bool,
 }
@@ -327,7 +327,7 @@ pub struct AppendOp {
     #[prost(bytes = "bytes", tag = "2")]
     pub value: ::prost::bytes::Bytes,
 }
-/// Deletes the keys of a range, at most 10,000.
+/// Deletes the keys of a range, at most 250,000 for the whole write.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RangeOp {
     #[prost(message, optional, tag = "1")]

@@ -81,7 +81,7 @@ enum Op {
     Delete {
         key: JsonKey,
     },
-    /// Deletes the keys of a range, at most 10,000.
+    /// Deletes the keys of a range, at most 250,000 for the whole write.
     DeleteRange {
         range: Range,
         #[serde(default)]
