@@ -1,5 +1,5 @@
 """Restarts nodes at other addresses while counters are incremented: one node, then all of them,
-then one that lost its disk. The cluster must find them with the options of docs/operations.md, and
+then one that lost its disk. The cluster must find them with the options of docs/failures.md, and
 every increment must count once.
 """
 

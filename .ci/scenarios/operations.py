@@ -1,6 +1,6 @@
-"""Runs the commands of docs/operations.md for members that died, lag, cannot sync, are damaged or
-were rolled back. Shows their output and how long each recovery takes. Meanwhile, counters are
-incremented through all nodes, and their values must be exact in the end.
+"""Runs the commands of docs/failures.md and docs/disks.md for members that died, lag, cannot sync,
+are damaged or were rolled back. Shows their output and how long each recovery takes. Meanwhile,
+counters are incremented through all nodes, and their values must be exact in the end.
 
 `operations.py --only replaced` runs one case.
 """
@@ -42,7 +42,7 @@ MISSED, MISSED_BYTES = 240, 1 << 20
 
 
 class Operator:
-    """Runs the commands of docs/operations.md."""
+    """Runs the commands of docs/failures.md and docs/disks.md."""
 
     def __init__(self, cluster, services, directory):
         self.nodes = {node.name: node for node in cluster.nodes}

@@ -1,5 +1,5 @@
 """Kills a majority of the nodes under load, and destroys their disks. A survivor continues alone by
-the commands of docs/operations.md, and is killed during its recovery. New nodes join it at the
+the commands of docs/failures.md, and is killed during its recovery. New nodes join it at the
 addresses of the lost ones. Only writes that are newer than the recovery plan says may be missing,
 all counters must be exact, and former members must be refused.
 

@@ -15,7 +15,7 @@ groups:
           action: >-
             Start the node again with the same flags. If its disk or machine is gone, remove the member and have a
             new one join. The cluster works as long as a majority of its members is up.
-          runbook: docs/operations.md#a-node-or-its-machine-died
+          runbook: docs/failures.md#a-node-or-its-machine-died
 
       - alert: DreyNotReady
         expr: drey_ready{job="drey"} == 0
@@ -26,7 +26,7 @@ groups:
           action: >-
             Run `drey cluster` on this node: it names the members that cannot be reached. Start enough of them for a
             majority. Restarting this node does not help.
-          runbook: docs/operations.md#a-node-reaches-no-majority
+          runbook: docs/failures.md#a-node-reaches-no-majority
 
       - alert: DreyGroupWithoutLeader
         expr: max by (group) (drey_has_leader{job="drey"}) == 0
@@ -35,7 +35,7 @@ groups:
         annotations:
           summary: "group {{ $labels.group }} has no leader: its buckets cannot be read or written"
           action: Start the members that are down, and check the network between the others.
-          runbook: docs/operations.md#a-node-reaches-no-majority
+          runbook: docs/failures.md#a-node-reaches-no-majority
 
       - alert: DreyMemberUnreachable
         expr: drey_reachable_members{job="drey"} < drey_members{job="drey"}
@@ -46,7 +46,7 @@ groups:
           action: >-
             Run `drey cluster` to see which member is missing. If it is up, check the network between the two; if it is
             gone for good, replace it with `drey remove NAME`.
-          runbook: docs/operations.md#a-node-or-its-machine-died
+          runbook: docs/failures.md#a-node-or-its-machine-died
 
       - alert: DreyLeadersChangeOften
         # More than four changes per group. The restart of a node causes two.
@@ -60,7 +60,7 @@ groups:
           action: >-
             Look for nodes that restart, links that break, disks that hang (DreyLogDiskSlow) and machines without idle
             CPU time.
-          runbook: docs/operations.md#a-node-or-its-machine-died
+          runbook: docs/failures.md#a-node-or-its-machine-died
 
       - alert: DreyReplicasDiffer
         expr: increase(drey_scrub_differences_total{job="drey"}[1h]) > 0
@@ -70,7 +70,7 @@ groups:
           action: >-
             Look for `the replicas of a group differ` in its log. If a majority agrees, the cluster corrects the others
             by itself; otherwise compare them with a backup. Check the disk of the node that was wrong.
-          runbook: docs/operations.md#replicas-differ
+          runbook: docs/disks.md#replicas-differ
 
       # Effects on clients
       - alert: DreyRequestsFail
@@ -84,7 +84,7 @@ groups:
           action: >-
             See which `code` grows in drey_requests_total. `overloaded` is a limit; the others come from a missing
             majority, a slow disk or a broken network.
-          runbook: docs/operations.md#metrics
+          runbook: docs/monitoring.md#metrics
 
       - alert: DreyLogDiskSlow
         # Every write waits for a sync. At one second, the node gives up its leadership.
@@ -98,7 +98,7 @@ groups:
           action: >-
             Find what else uses the disk, or give the log a disk of its own with --log-dir. If the disk hangs, stop the
             node.
-          runbook: docs/operations.md#a-disk-hangs
+          runbook: docs/disks.md#a-disk-hangs
 
       - alert: DreyNodeLags
         expr: drey_lag_entries{job="drey"} > 1000
@@ -109,7 +109,7 @@ groups:
           action: >-
             Compare its disk and CPU with those of the other nodes. After a long absence, just wait: the node gets a
             snapshot.
-          runbook: docs/operations.md#a-member-lags-after-it-was-away
+          runbook: docs/failures.md#a-member-lags-after-it-was-away
 
       # Capacity
       - alert: DreyDiskLow
@@ -120,7 +120,7 @@ groups:
           action: >-
             Free disk space, or enlarge the file system. The node has given up its leadership. If a majority is as full, writes
             are refused.
-          runbook: docs/operations.md#a-disk-is-full
+          runbook: docs/disks.md#a-disk-is-full
 
       - alert: DreyDiskFillsUp
         expr: >-
@@ -130,7 +130,7 @@ groups:
         annotations:
           summary: "the disk of {{ $labels.instance }} will be full within a day"
           action: Enlarge the file system, or delete data. drey_bucket_bytes shows the largest buckets.
-          runbook: docs/operations.md#a-disk-is-full
+          runbook: docs/disks.md#a-disk-is-full
 
       - alert: DreyBackupLate
         expr: drey_backup_age_seconds{job="drey"} > 60 unless drey_backup_late{job="drey"} == 0
@@ -139,7 +139,7 @@ groups:
         annotations:
           summary: "the backup lacks the writes of the last {{ $value | humanizeDuration }}, as {{ $labels.instance }} sees it"
           action: "`drey backup status` and the metric drey_backup_problem say why."
-          runbook: docs/operations.md#a-backup-is-late
+          runbook: docs/backups.md#a-backup-is-late
 
       - alert: DreyBackupFails
         expr: drey_backup_problem{job="drey"} == 1
@@ -148,7 +148,7 @@ groups:
         annotations:
           summary: "the backup has a problem: {{ $labels.why }}"
           action: Mend the cause. The cluster tries again by itself.
-          runbook: docs/operations.md#a-backup-is-late
+          runbook: docs/backups.md#a-backup-is-late
 
       - alert: DreyBackupVerificationFails
         expr: drey_backup_verification_failed{job="drey"} == 1
@@ -157,7 +157,7 @@ groups:
         annotations:
           summary: the last verification of the backup has failed
           action: "`drey backup status` says why."
-          runbook: docs/operations.md#a-backup-is-late
+          runbook: docs/backups.md#a-backup-is-late
 
       - alert: DreyStandbyLags
         expr: drey_findings{job="drey", kind="lagging_standby"} > 0
@@ -176,7 +176,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} refuses or delays {{ $value | humanize }} calls a second: {{ $labels.limit }}"
           action: Find the busiest client with `drey node`, or raise the limit with its flag.
-          runbook: docs/operations.md#calls-fail-with-overloaded
+          runbook: docs/overload.md#calls-fail-with-overloaded
 
       - alert: DreyConnectionsNearLimit
         expr: >-
@@ -187,7 +187,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of {{ $labels.limit }}"
           action: Close idle clients, spread them over the nodes, or raise the limit.
-          runbook: docs/operations.md#connections-are-refused
+          runbook: docs/overload.md#connections-are-refused
 
       - alert: DreyCredentialExpires
         expr: drey_findings{job="drey", kind=~"certificate_ends|token_ends"} > 0
