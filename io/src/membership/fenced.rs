@@ -28,6 +28,7 @@ impl Fenced {
     /// addresses at which to look for that region.
     pub fn begin_rejoin(&self, config: &Config, join: &[String]) -> Result<(), RepairError> {
         let mut repair = Repair::of_own_member(config, &self.explain())?;
+        repair.never_votes = self.never_votes;
         let addresses = [std::slice::from_ref(&self.address), join, &repair.seeds].concat();
         let auth = (startup_client::credentials(config).map_err(JoinError::from)?, config.insecure);
         repair.seeds = startup_client::run(|| self.await_turn(&repair, &addresses, &auth))?;

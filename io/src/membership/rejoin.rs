@@ -107,6 +107,9 @@ pub struct Repair {
     engine: Option<Engine>,
     /// The addresses of the other members.
     pub(super) seeds: Vec<String>,
+    /// Whether the new member must not vote, whatever the node's options say.
+    #[serde(default)]
+    pub(super) never_votes: bool,
     /// Whether the old member is removed, and its files are deleted.
     cleared: bool,
 }
@@ -165,6 +168,7 @@ impl Repair {
             address: own.address.clone(),
             engine: former.engine,
             seeds,
+            never_votes: false,
             cleared: false,
         })
     }
@@ -191,6 +195,7 @@ impl Repair {
             address: address.unwrap_or_default(),
             engine: None,
             seeds,
+            never_votes: false,
             cleared: false,
         };
         repair.save(config)
@@ -216,6 +221,7 @@ impl Repair {
         config.name = Some(self.name.clone());
         config.advertise = Some(self.address.clone()).filter(|address| !address.is_empty());
         config.engine = config.engine.or(self.engine);
+        config.non_voting |= self.never_votes;
         (config.initial_members, config.groups) = (Vec::new(), None);
         let tell = |attempt: &JoinAttempt| tell(&RepairAttempt::Joining(attempt.clone()));
         let node = Node::join_as(
@@ -334,6 +340,7 @@ mod tests {
                 address: "h:1".to_owned(),
                 engine: None,
                 seeds: vec!["h:2".to_owned()],
+                never_votes: false,
                 cleared,
             };
             json_file::save(&directory.path().join(REPAIR_FILE), &repair).unwrap();

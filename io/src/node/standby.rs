@@ -7,6 +7,7 @@ use std::time::Duration;
 use drey_core::Error;
 use drey_core::internal::ReplicaReadiness;
 use drey_core::internal::regions::{Fence, FenceVerdict};
+use drey_core::system::Vote;
 
 use super::handle::NodeHandle;
 use super::shared::{Shared, StopReason};
@@ -112,8 +113,13 @@ impl Shared {
             FenceVerdict::Stop => None,
             FenceVerdict::Rejoin => Some(earlier_members().map(|member| member.name.clone()).collect()),
         };
-        let fenced =
-            Fenced { region: fence.region.clone(), epoch: fence.epoch, address: address.to_owned(), rejoins_after };
+        let fenced = Fenced {
+            region: fence.region.clone(),
+            epoch: fence.epoch,
+            address: address.to_owned(),
+            rejoins_after,
+            never_votes: members.get(own).is_some_and(|member| member.vote == Vote::Never),
+        };
         self.end(StopReason::LeftBehind(fenced.explain()));
         if self.fenced.set(fenced).is_ok() {
             self.save_fence();

@@ -2,13 +2,15 @@
 
 #![allow(clippy::unwrap_used)]
 
-use std::io::BufReader;
+use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::durability::continuous_backups::until;
+use crate::support::archives::tar;
 use crate::support::command_line::{CommandResult, Home};
 use crate::support::http;
 use crate::support::processes::Cluster;
@@ -81,6 +83,115 @@ fn set(cluster: &Cluster, node: usize, key: &str) -> u64 {
 
 fn redis(cluster: &Cluster, node: usize) -> Redis {
     Redis(BufReader::new(TcpStream::connect(cluster.address(node)).unwrap()))
+}
+
+fn etcd(cluster: &Cluster, node: usize, call: &str, request: &Value) -> Value {
+    let mut client = http::Client::connect_to(cluster.address(node).parse().unwrap());
+    client.request(&format!("POST /v3/{call}"), "", request.to_string()).json(200)
+}
+
+/// Puts the key `k` with the lease 7 through etcd's API, and returns the revision.
+fn put_leased(cluster: &Cluster, node: usize) -> u64 {
+    let reply = etcd(cluster, node, "kv/put", &json!({ "key": "aw==", "lease": 7 }));
+    reply["header"]["revision"].as_str().unwrap().parse().unwrap()
+}
+
+/// Watches that key from a revision on. Returns the results that follow the watch's creation.
+fn watch(cluster: &Cluster, node: usize, revision: u64) -> impl Iterator<Item = Value> + use<> {
+    let body = json!({ "create_request": { "key": "aw==", "start_revision": revision } }).to_string();
+    let mut stream = TcpStream::connect(cluster.address(node)).unwrap();
+    stream.set_read_timeout(Some(TIMEOUT)).unwrap();
+    write!(stream, "POST /v3/watch HTTP/1.1\r\nhost: drey\r\ncontent-length: {}\r\n\r\n{body}", body.len()).unwrap();
+    let lines = BufReader::new(stream).lines().map(Result::unwrap).filter(|line| line.starts_with('{'));
+    let mut results = lines.map(|line| serde_json::from_str::<Value>(&line).unwrap()["result"].take());
+    assert_eq!(results.next().unwrap()["created"], true);
+    results
+}
+
+#[test]
+fn a_watch_and_a_lease_continue_through_a_planned_promotion_and_a_forced_one_compacts_lost_writes() {
+    let mut cluster = start(&["a", "b"]);
+    etcd(&cluster, 0, "lease/grant", &json!({ "ID": 7, "TTL": 600 }));
+    let first = put_leased(&cluster, 0);
+    let mut watchers = [0, 1].map(|node| watch(&cluster, node, first + 1));
+    for (region, revision) in ["b", "a"].into_iter().zip(first + 1..) {
+        cluster.command(0, &["promote", region]);
+        assert_eq!(put_leased(&cluster, 0), revision);
+        for watcher in &mut watchers {
+            assert_eq!(watcher.next().unwrap()["events"][0]["kv"]["mod_revision"], revision.to_string());
+        }
+    }
+    drop(watchers);
+
+    cluster.stop(1);
+    let lost = put_leased(&cluster, 0);
+    cluster.kill(0);
+    cluster.start_node(1);
+    force(&cluster, 1, "b");
+    assert!(put_leased(&cluster, 1) > lost);
+    let ended = watch(&cluster, 1, lost + 1).next().unwrap();
+    assert!(ended["canceled"] == true && ended["compact_revision"].is_string(), "{ended}");
+    etcd(&cluster, 1, "lease/revoke", &json!({ "ID": 7 }));
+    assert_eq!(etcd(&cluster, 1, "kv/range", &json!({ "key": "aw==" }))["kvs"], Value::Null);
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn both_regions_have_a_finding_while_they_do_not_reach_each_other() {
+    let cluster = start(&["a", "b"]);
+    await_known_lag(&cluster, 1);
+    let findings = |node| cluster.metric(node, "drey_findings{kind=\"lagging_standby\"}");
+    for (frozen, other) in [(0, 1), (1, 0)] {
+        cluster.freeze(frozen);
+        until("the finding begins", || (findings(other) == 1.0).then_some(()));
+        cluster.thaw(frozen);
+        until("the finding ends", || (findings(0) + findings(1) == 0.0).then_some(()));
+    }
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn a_read_replica_of_the_promoted_region_rejoins_without_a_vote() {
+    let mut cluster = start(&["a", "b"]);
+    let seed = cluster.address(0).to_owned();
+    let replica = cluster.join_with("n3", &seed, &["--region", "b", "--non-voting"]);
+    until("n3 is ready", || (region(&cluster, 0, "b")?["members"] == json!(["n2", "n3"])).then_some(()));
+    await_known_lag(&cluster, replica);
+    cluster.stop(replica);
+    cluster.set_options(replica, &[]);
+    cluster.start_node(replica);
+    cluster.kill(0);
+    force(&cluster, 1, "b");
+    await_roles(&cluster, 1, &["n2 voter", "n3 read replica"]);
+}
+
+/// The archive has a node that was promoted by force, and one that is fenced. `SAVE_REGIONS=1` writes it again.
+#[test]
+fn the_saved_files_of_both_regions_keep_their_roles() {
+    let archive = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat/regions-19.tar.gz"));
+    if std::env::var_os("SAVE_REGIONS").is_some() {
+        let mut cluster = start(&["a", "b"]);
+        set(&cluster, 0, "k");
+        cluster.command(1, &["get", "k"]);
+        cluster.kill(0);
+        force(&cluster, 1, "b");
+        cluster.start_node(0);
+        assert_eq!(cluster.wait_for_exit(0, TIMEOUT), Some(REFUSED));
+        cluster.stop(1);
+        let both = tempfile::tempdir().unwrap();
+        for (node, name) in ["fenced", "promoted"].into_iter().enumerate() {
+            std::fs::rename(cluster.data_dir(node), both.path().join(name)).unwrap();
+        }
+        tar("-czSf", archive, both.path());
+    }
+    let directory = tempfile::tempdir().unwrap();
+    tar("-xzf", archive, directory.path());
+    let mut fenced = Cluster::start_on(&directory.path().join("fenced"), "n1");
+    assert_eq!(fenced.wait_for_exit(0, TIMEOUT), Some(REFUSED));
+    assert!(fenced.log(0).contains("region b was promoted by force"), "{}", fenced.log(0));
+    let promoted = Cluster::start_on(&directory.path().join("promoted"), "n2");
+    until("b is the primary region", || region(&promoted, 0, "b").filter(|b| b["role"] == "primary"));
+    assert_eq!(promoted.command(0, &["get", "k"])["value"], "v");
 }
 
 #[test]

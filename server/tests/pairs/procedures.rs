@@ -1,7 +1,6 @@
 //! What an operator does with a bucket, or with a whole cluster.
 
 use std::path::Path;
-use std::process::Command;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -11,6 +10,7 @@ use super::subject::{self, OPTIONS, Outcome, Subject};
 use super::{ClusterEvent, Event};
 use crate::cluster::regions;
 use crate::durability::continuous_backups::{until, until_shipped};
+use crate::support::archives::tar;
 use crate::support::command_line::Home;
 use crate::support::processes::Cluster;
 
@@ -177,12 +177,6 @@ fn promote_by_force(mut cluster: Cluster) -> (Cluster, String) {
     let told = regions::force(&cluster, standby, "b").to_string();
     subject::wait_until_serving(&cluster);
     (cluster, told)
-}
-
-fn tar(option: &str, archive: &Path, directory: &Path) {
-    let mut tar = Command::new("tar");
-    tar.arg(option).arg(archive).arg("-C").arg(directory).arg(".");
-    assert!(tar.status().unwrap().success());
 }
 
 /// Starts this program on the files in which the last release has a bucket in each state. `SAVE_PAIRS` names the

@@ -1,5 +1,6 @@
 //! The nodes and clients that several tests share.
 
+pub(crate) mod archives;
 pub(crate) mod command_line;
 pub(crate) mod fake;
 pub(crate) mod frames;

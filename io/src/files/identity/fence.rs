@@ -21,6 +21,9 @@ pub struct Fenced {
     pub address: String,
     /// If the node belongs to that region, and rejoins by itself: the members that rejoin before it.
     pub rejoins_after: Option<Vec<String>>,
+    /// Whether the node has joined with `--non-voting`, which its later starts need not repeat.
+    #[serde(default)]
+    pub never_votes: bool,
 }
 
 impl Fenced {
