@@ -117,6 +117,7 @@ fn a_connection_ends_with_its_token_or_its_rule() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn keys_rotate_and_outlast_an_outage_of_their_issuer() {
     let provider = Provider::start();
     let mut site = start(&provider);

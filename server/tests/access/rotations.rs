@@ -28,6 +28,7 @@ fn workers_with_an_old_password_do_not_lock_out_the_new_one() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn hundreds_of_users_log_in_at_once() {
     let site = Site::start(&[]);
     let users: String = (0..300).map(|number| format!("user u{number} on >p{number} ~* +@all\n")).collect();
@@ -69,6 +70,7 @@ fn a_login_that_waits_for_the_node_outlasts_the_time_limit_for_logins() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_revoked_token_does_not_end_the_streams_of_another_on_its_connection() {
     use drey_client::proto::kv_client::KvClient;
     use drey_client::proto::{PutRequest, WatchRequest};

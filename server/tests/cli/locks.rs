@@ -171,6 +171,7 @@ fn a_resumed_holder_without_the_lock_stops_its_command() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_lock_survives_the_loss_of_its_leader() {
     let mut cluster = Cluster::start();
     let runtime = runtime();

@@ -83,6 +83,7 @@ async fn a_stopped_command_has_no_process_left_when_the_lock_is_released() {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full long-tests"]
 async fn the_processes_end_if_drey_is_killed_or_frozen_or_loses_the_lock() {
     let cluster = node().await;
     let script = format!("trap '' TERM; echo $PPID; {FAMILY}");

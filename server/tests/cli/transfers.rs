@@ -104,6 +104,7 @@ fn a_failed_benchmark_keeps_the_earlier_report() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn an_interrupted_import_continues() {
     let cluster = Cluster::of(1);
     drey(&cluster, "create small --max-bytes 256KiB").done();

@@ -75,6 +75,7 @@ fn the_id_outlasts_the_first_founder_that_shows_it() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn two_founders_that_lost_their_disks_form_no_cluster() {
     let mut cluster = Cluster::start_with(&["--replace-lost"]);
     (0..3).for_each(|node| wait_until_ready(&cluster, node));

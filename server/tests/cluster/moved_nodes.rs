@@ -52,6 +52,7 @@ fn founders_find_each_other_by_corrected_initial_members() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_running_member_cannot_be_replaced() {
     run(async {
         let mut cluster = Cluster::start();
@@ -66,6 +67,7 @@ fn a_running_member_cannot_be_replaced() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_replacement_waits_for_a_quorum() {
     run(async {
         let mut cluster = Cluster::start();
@@ -87,6 +89,7 @@ fn a_replacement_waits_for_a_quorum() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn an_election_does_not_hide_the_cluster_from_a_replacement() {
     let (home, cluster) = (Home::new(), fake::Cluster::of(3));
     let (listen, seeds) = (reserve_address(), cluster.servers());

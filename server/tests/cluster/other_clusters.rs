@@ -137,6 +137,7 @@ impl Tunnel {
 }
 
 #[tokio::test]
+#[ignore = "long: .ci/full long-tests"]
 async fn a_client_uses_the_address_of_a_member_only_while_its_cluster_answers_there() {
     let (mut cluster, other, tunnel) = (Cluster::start_single(), Cluster::start_single(), Tunnel::open());
     let given = cluster.address(0).to_owned();

@@ -31,6 +31,7 @@ fn in_two_seconds<T>(message: T) -> Request<T> {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn every_command_names_the_missing_members() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
     runtime.block_on(async {

@@ -289,6 +289,7 @@ fn a_forced_promotion_fences_the_former_region_until_it_rejoins() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_forgotten_rejoin_option_deletes_nothing() {
     let mut cluster = start(&["a", "b"]);
     cluster.stop(0);

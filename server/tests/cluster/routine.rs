@@ -85,6 +85,7 @@ impl Operated {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_copy_holds_back_readiness_and_the_removal_of_a_running_voter() {
     let mut nodes = Operated::start("snapshot-rate: 1MiB");
     nodes.home.write("value", vec![7; 4 << 20]);
@@ -119,6 +120,7 @@ fn a_copy_holds_back_readiness_and_the_removal_of_a_running_voter() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_node_with_a_full_disk_sends_its_watchers_away() {
     let nodes = Operated::start("log-level: info");
     let named = |node| nodes.redis(node).request("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster").replace(' ', ":");
@@ -155,6 +157,7 @@ fn a_node_with_a_full_disk_sends_its_watchers_away() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_node_with_a_full_disk_knows_the_current_tokens() {
     let mut nodes = Operated::start("log-level: info");
     let create = |nodes: &Operated, words| nodes.drey(1, &format!("token create {words}")).text().trim().to_owned();
@@ -180,6 +183,7 @@ fn a_node_with_a_full_disk_knows_the_current_tokens() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn leaders_follow_the_priorities() {
     let nodes = Operated::start("leader-priority: 1");
     let await_count = |count: u64| nodes.until(|| nodes.drey(2, "node").json(), |node| node["leader_count"] == count);

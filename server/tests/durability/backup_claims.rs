@@ -65,6 +65,7 @@ fn a_leader_without_the_unshipped_entries_leaves_no_gap() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_copy_of_a_node_writes_its_own_fork_and_a_moved_one_does_not() {
     let home = &Home::new();
     let mut original = backed_up(home, "1s");
@@ -129,6 +130,7 @@ fn a_lost_cluster_comes_back_with_large_values_and_higher_versions() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn identities_that_lag_behind_the_data_need_an_option() {
     let home = &Home::new();
     let mut cluster = backed_up(home, "1s");

@@ -108,6 +108,7 @@ fn any_moment_comes_back_after_a_kill_and_after_the_loss_of_all_nodes() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn damage_is_named_and_mended_by_a_new_base() {
     let (home, mut cluster) = (Home::new(), Cluster::start_single_with(&["--groups", "1"]));
     json(&home, &cluster, "backup to store");
@@ -142,6 +143,7 @@ fn damage_is_named_and_mended_by_a_new_base() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_store_that_is_gone_delays_no_write_and_is_reported() {
     let (home, cluster) = (Home::new(), Cluster::start_single_with(&["--groups", "1"]));
     run(&home, &cluster, "backup status").failed(3, &["no continuous backup"]);

@@ -53,10 +53,15 @@ struct Expected {
 /// The value, the version and the expiry of each key. Keys and values are in base64.
 type Entries = BTreeMap<String, (String, u64, bool)>;
 
-fn archives() -> Vec<PathBuf> {
+/// Returns the archives of the releases and of the newest data format, or all others.
+fn archives(are_of_releases: bool) -> Vec<PathBuf> {
     let files = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
-    let versions =
-        files(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat"))).filter(|path| path.is_dir());
+    let is_of_release = |path: &Path| {
+        let format = path.file_name().unwrap().to_str().unwrap().strip_prefix("format-");
+        format.is_none_or(|format| format.starts_with(&drey_core::wire::format::FORMAT.to_string()))
+    };
+    let all = files(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat")));
+    let versions = all.filter(|path| path.is_dir() && is_of_release(path) == are_of_releases);
     versions.flat_map(|version| files(&version).collect::<Vec<_>>()).collect()
 }
 
@@ -193,7 +198,16 @@ async fn restore(backup: &Path, expected: &Expected) {
 
 #[test]
 fn files_of_earlier_versions_are_read() {
-    let archives = archives();
+    read_all(&archives(true));
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn files_of_the_formats_between_releases_are_read() {
+    read_all(&archives(false));
+}
+
+fn read_all(archives: &[PathBuf]) {
     assert!(archives.len() >= 8, "{archives:?}");
     for some in archives.chunks(4) {
         thread::scope(|scope| {

@@ -108,6 +108,7 @@ fn kept_keys(log: &str) -> usize {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_node_does_not_serve_entries_that_the_others_have_lost() {
     run(async {
         let mut cluster = Cluster::start_with(&["--shards", "1"]);

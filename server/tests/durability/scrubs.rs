@@ -24,6 +24,7 @@ fn a_key_that_an_lsm_store_lost_is_restored() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_key_that_a_btree_store_lost_is_restored() {
     lost_key_comes_back("btree", |directory| BtreeStore::open(directory, BtreeOptions::default()).unwrap());
 }

@@ -369,6 +369,7 @@ fn an_anonymous_client_that_is_allowed_gets_one_of_the_last_places() {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn a_grpc_channel_without_calls_gets_one_of_the_last_places_later() {
     drey_io::open_files::raise_limit();
     let node = Node::start(&["--max-connections", "128", "--allow-anonymous"]);
@@ -419,6 +420,7 @@ fn queue_oversized(redis: &mut Redis) {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn lists_of_users_wait_for_the_memory_of_their_replies() {
     let node = Node::start(&[]);
     let mut root = node.redis(&node.root);

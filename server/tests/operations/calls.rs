@@ -59,6 +59,7 @@ impl Tenants {
 }
 
 #[test]
+#[ignore = "long: .ci/full long-tests"]
 fn the_calls_and_clients_of_all_nodes_are_seen_by_their_tenant_alone() {
     let tenants = Tenants::start();
     let (mut shop, mut mail, mut root) = (tenants.redis(0, "shop"), tenants.redis(0, "mail"), tenants.redis(0, "root"));

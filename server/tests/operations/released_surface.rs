@@ -78,6 +78,7 @@ const ON_A_RUNNING_NODE: &[(&str, &str)] = &[
     ("tenant create", "tenant create shop --max-bytes 1MiB"),
     ("admit", "admit n9"),
     ("promote", "promote --all"),
+    ("version", "version"),
     ("token ls", "token ls"),
     ("token revoke", "token revoke reader"),
 ];
