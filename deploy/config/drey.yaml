@@ -69,7 +69,7 @@
 #allow-plaintext: false
 
 # Serve clients without a token or certificate, too: they may use all buckets. Without this option,
-# only a node on a loopback address serves them, until the cluster has a token.
+# only a node on a loopback address or with insecure serves them, until the cluster has a token.
 #allow-anonymous: false
 
 # File with the token of the first administrator, for a new cluster
@@ -98,7 +98,7 @@
 #tls-key: "/etc/drey/tls-key"
 
 
-## Operation (a running node takes over changes)
+## Operation
 
 # What to log: error, warn, info, debug, trace or off; also for parts: info,drey_io=debug
 #log-level: "info"
@@ -122,6 +122,9 @@
 
 # The healthy voters with the highest priority lead the groups; from 0 to 255
 #leader-priority: 1
+
+# Further port, which serves only the metrics and the probes, without TLS or a token
+#metrics-port: 7000
 
 
 ## Limits for clients
@@ -171,17 +174,17 @@
 # Time limit of a Redis script that a client sends to this node; from 100ms to 1m
 #max-script-time: "5s"
 
-# Further port, which serves only the metrics and the probes, without TLS or a token
-#metrics-port: 7000
 
-# Datacenter of Consul's API; calls for any other are refused
-#consul-datacenter: "dc1"
+## Regions
 
 # Region of this node; after `drey promote`, only the members of that region vote
 #region: "n1"
 
 # If a forced promotion has fenced this node, give up its data and join again as a standby member
 #rejoin: false
+
+
+## Failover for Redis clients
 
 # Address of this node that Sentinel's replies name, if Redis clients cannot use that of advertise
 #redis-advertise: "10.0.0.1:9000"
@@ -201,11 +204,20 @@
 # Address at which clients reach redis-cluster-port (default: that port of the advertised host)
 #redis-cluster-advertise: "10.0.0.1:9000"
 
+
+## The APIs of etcd and Consul
+
 # Maximum operations in a transaction of etcd's API; more than 250000 count as that
 #max-txn-ops: 128
 
 # Maximum size of a write through etcd's API; more than 64MiB count as that
 #max-request-bytes: "1536KiB"
+
+# Datacenter of Consul's API; calls for any other are refused
+#consul-datacenter: "dc1"
+
+
+## Security
 
 # Oldest version of TLS that the node accepts: 1.2 or 1.3
 #tls-min-version: "1.2"

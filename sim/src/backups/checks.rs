@@ -175,13 +175,17 @@ impl Backups {
         let Ok(other) = self.inventory(&holed, group).plan_at(time_ms) else { return Ok(()) };
         let (found, _) = self.restore(&holed, group, &other, Until::TimeMs(time_ms))?;
         // A stamp is late by the time that its leader has needed to ask for the wall clocks, so it can be later than
-        // the next leader's. A restore ends at such a stamp, and `check_time` bounds what that may cost.
-        let lacking = self.applied_ms.range((group, found.min(expected))..=(group, expected));
-        let mut lacking = lacking.take_while(|((_, at), _)| at.time_ms <= time_ms);
+        // the next leader's. A plan that ends with such a stamp skips nothing, and `check_time` bounds what it lacks.
+        let follows_late_stamp =
+            |at: &Position| other.end.time_ms > time_ms && at.index > other.end.index && at.term >= other.end.term;
         // It may also lack an entry that was proposed before that time, but applied later.
-        let skipped = lacking.find(|((_, at), applied_ms)| {
-            at.time_ms > found.time_ms && at.time_ms <= expected.time_ms && **applied_ms + CLOCK_SKEW_MS_MAX < time_ms
-        });
+        let skipped =
+            self.applied_ms.range((group, found.min(expected))..=(group, expected)).find(|((_, at), applied_ms)| {
+                at.time_ms > found.time_ms
+                    && at.time_ms <= expected.time_ms
+                    && **applied_ms + CLOCK_SKEW_MS_MAX < time_ms
+                    && !follows_late_stamp(at)
+            });
         ensure(skipped.is_none(), NO_HOLE, || {
             format!("at {time_ms}: {skipped:?} is lost without {taken}\n{other:?} leads to {found:?}")
         })

@@ -20,7 +20,7 @@ use crate::config::Origins;
 
 /// The options of a node.
 #[derive(Debug, Clone, Args)]
-#[command(arg = memory_option(), arg = max_script_time_option(), arg = metrics_port_option(), arg = consul_datacenter_option(), args = super::regions::options(), args = super::failover::options(), args = super::etcd_limits::options(), args = super::security::options())]
+#[command(arg = memory_option(), arg = max_script_time_option(), args = options_by_topic())]
 pub struct StartArgs {
     /// Configuration file in TOML or YAML; options and variables override it
     #[arg(long, env = "DREY_CONFIG", value_name = "FILE", hide_env_values = true)]
@@ -108,8 +108,8 @@ pub struct StartArgs {
     pub allow_plaintext: bool,
     /// Serve clients without a token or certificate, too: they may use all buckets
     ///
-    /// Without this option, only a node on a loopback address serves them, until the cluster has a
-    /// token.
+    /// Without this option, only a node on a loopback address or with --insecure serves them, until
+    /// the cluster has a token.
     #[arg(long, env = "DREY_ALLOW_ANONYMOUS", hide_env_values = true)]
     pub allow_anonymous: bool,
     /// File with the token of the first administrator, for a new cluster
@@ -158,6 +158,21 @@ impl StartArgs {
     pub fn memory(&self) -> Option<u64> {
         self.value(MEMORY, parse_memory)
     }
+}
+
+/// Returns the options that [`StartArgs`] has no fields for, under the headings of the help and of the manual.
+fn options_by_topic() -> Vec<Arg> {
+    let topics = [
+        ("Operation", vec![metrics_port_option()]),
+        ("Regions", super::regions::options().into()),
+        ("Failover for Redis clients", super::failover::options().into()),
+        ("The APIs of etcd and Consul", super::etcd_limits::options().into()),
+        ("The APIs of etcd and Consul", vec![consul_datacenter_option()]),
+        ("Security", super::security::options().into()),
+    ];
+    let headed =
+        |(heading, options): (&'static str, Vec<Arg>)| options.into_iter().map(move |it| it.help_heading(heading));
+    topics.into_iter().flat_map(headed).collect()
 }
 
 const MEMORY: &str = "memory";
