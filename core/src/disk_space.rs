@@ -29,6 +29,9 @@ use crate::types::NodeId;
 const REPORT_EVERY_MS: u64 = 1_000;
 /// How long a report is valid: the next one, which says that there is enough space, may be lost.
 const REPORT_VALID_MS: u64 = 5_000;
+/// A node accepts no writes once its indexes take so many times their part of its memory. Deletes must not get there:
+/// until a compaction has removed their tombstones, they can triple the indexes.
+const INDEX_PARTS_EXHAUSTED: u64 = 4;
 
 /// The free space on the disks of a node. If log and store are on different disks, the smaller one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -101,10 +104,16 @@ pub struct IndexMemory {
 }
 
 impl IndexMemory {
-    /// Returns the level of a disk whose reserve is as large as the part of the indexes, and begins where that ends.
+    /// Returns the new level, if the last one was `before`. A level ends a quarter below the size at which it began.
     fn level(self, before: DiskSpaceLevel) -> DiskSpaceLevel {
-        let free_bytes = self.max_bytes.saturating_mul(2).saturating_sub(self.used_bytes);
-        DiskSpace { free_bytes, reserve_bytes: self.max_bytes }.level(before)
+        let has_reached = |level, bytes: u64| self.used_bytes > if before >= level { bytes - bytes / 4 } else { bytes };
+        if has_reached(DiskSpaceLevel::Exhausted, self.max_bytes.saturating_mul(INDEX_PARTS_EXHAUSTED)) {
+            DiskSpaceLevel::Exhausted
+        } else if has_reached(DiskSpaceLevel::Low, self.max_bytes) {
+            DiskSpaceLevel::Low
+        } else {
+            DiskSpaceLevel::Enough
+        }
     }
 }
 
@@ -462,9 +471,9 @@ mod tests {
         assert_eq!(judged_at(33), (low, "wait", Some(DiskSpaceLevel::Low)));
         assert_eq!(judged_at(25), (low, "wait", None));
         assert_eq!(judged_at(24), (["accept"; 3], "accept", Some(DiskSpaceLevel::Enough)));
-        assert_eq!(judged_at(57), (["refuse", "refuse", "accept"], "wait", Some(DiskSpaceLevel::Exhausted)));
+        assert_eq!(judged_at(129), (["refuse", "refuse", "accept"], "wait", Some(DiskSpaceLevel::Exhausted)));
         let Verdict::Refuse(error) = disk_spaces.judge(&put(), OWN, || vec![OWN]) else { panic!("they are too large") };
-        assert!(error.to_string().contains("take 57 MiB of memory, and may take 32 MiB"), "{error}");
+        assert!(error.to_string().contains("take 129 MiB of memory, and may take 32 MiB"), "{error}");
     }
 
     #[test]

@@ -177,7 +177,7 @@ impl MemoryPlan {
 
     /// Returns the part for the store's indexes. The value cache gives way to them, and above it writes are refused.
     pub(crate) fn index_bytes(self) -> u64 {
-        self.budget / 4
+        self.budget / 8
     }
 
     /// Returns the part for the entries that slow members still need.
