@@ -38,6 +38,11 @@ impl Shard {
 
     /// Returns whether a linked peer answers. After a network failure, links stay up for a while.
     fn is_reachable(&self, peer: NodeId) -> bool {
+        // Two standby members never probe each other, so only their link can tell.
+        if self.members.as_ref().is_some_and(|members| members.is_standby(peer) && members.is_standby(self.config.node))
+        {
+            return true;
+        }
         let timing = &self.config.timing;
         let mut groups = self.replicas.values().map(|replica| &replica.reachability);
         groups.clone().any(|group| group.is_heard_lately(peer, timing)) || !groups.any(|group| group.has_probed(timing))

@@ -23,7 +23,7 @@ use super::histories::HistoryArchive;
 use super::inspect::NodeFiles;
 use crate::error::StartError;
 use crate::files::damaged_store;
-use crate::files::identity::fence::Fenced;
+use crate::files::identity::fence::{Fenced, remember_region};
 use crate::files::lock::DirectoryLock;
 use crate::store::{AnyStore, Engine, LsmOptions, StoreCopy, Verify, cut_behind_damage, without_panic};
 
@@ -101,6 +101,13 @@ impl NodeFiles {
         Ok(report)
     }
 
+    /// Returns whether another region can have been promoted by force, even if this node has not heard of it. No quorum
+    /// will decide about its last entries then, which may have been acknowledged. So, like a recovery, a salvage takes them.
+    fn may_be_replaced_by_force(&self) -> bool {
+        Fenced::of(self.data_dir()).is_ok_and(|fenced| fenced.is_some())
+            || remember_region(self.data_dir(), None).is_ok_and(|region| region.is_some())
+    }
+
     /// Reads groups from one store. Returns those whose data is not in it.
     fn salvage_store(
         &self,
@@ -169,8 +176,7 @@ impl NodeFiles {
                         .then(|| format!("group {group}: the latest writes, which are not in the log"));
                 };
                 let mut log = Cow::Borrowed(log);
-                // No quorum will decide about the last entries of a fenced node. Like a recovery, this takes them all.
-                if Fenced::of(self.data_dir()).is_ok_and(|fenced| fenced.is_some()) {
+                if self.may_be_replaced_by_force() {
                     log.to_mut().hard_state.commit = log.last();
                 }
                 let lost = match replay(&mut store, &mut machine, &log, NodeId(identity.node)) {

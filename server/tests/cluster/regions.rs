@@ -165,6 +165,45 @@ fn a_read_replica_of_the_promoted_region_rejoins_without_a_vote() {
     await_roles(&cluster, 1, &["n2 voter", "n3 read replica"]);
 }
 
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn each_voter_of_a_lost_region_can_save_its_last_write_before_it_is_fenced() {
+    let mut cluster = start(&["a", "a"]);
+    await_roles(&cluster, 0, &["n1 voter", "n2 voter"]);
+    cluster.command(0, &["transfer", "n1"]);
+    set(&cluster, 0, "last");
+    // The follower has not stored yet that this write is committed.
+    [1, 0].into_iter().for_each(|node| cluster.kill(node));
+    for node in [0, 1] {
+        let line = format!("--output json recover --data-dir {} --save file", cluster.data_dir(node).display());
+        assert_eq!(Home::new().drey(&line).done().json()["keys"], 1);
+    }
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn the_secret_promotes_a_restarted_standby_even_beside_a_token() {
+    let home = Home::new();
+    home.write("secret", home.drey("secret").done().text());
+    let secret = home.path("secret");
+    let secret = ["--cluster-secret-file", secret.to_str().unwrap()];
+    let mut cluster = Cluster::start_single_with(&[&secret[..], &["--region", "a", "--groups", "2"]].concat());
+    let seed = cluster.address(0).to_owned();
+    let drey =
+        |address: &str, line: &str| home.drey(&format!("--server {address} {} --timeout 20s {line}", secret.join(" ")));
+    drey(&seed, "promote a").done();
+    home.write("token", drey(&seed, "token create root --admin").done().text());
+    let standby = cluster.join_with("n2", &seed, &[&secret[..], &["--region", "b"]].concat());
+    let address = cluster.address(standby).to_owned();
+    until("a known lag", || drey(&seed, "cluster --output text").text().contains("at most").then_some(()));
+    cluster.stop(standby);
+    cluster.kill(0);
+    cluster.start_node(standby);
+    until("the promotion", || {
+        (drey(&address, "--token-file token promote b --force --yes").code == Some(0)).then_some(())
+    });
+}
+
 /// The archive has a node that was promoted by force, and one that is fenced. `SAVE_REGIONS=1` writes it again.
 #[test]
 fn the_saved_files_of_both_regions_keep_their_roles() {
@@ -258,6 +297,10 @@ fn a_forced_promotion_fences_the_former_region_until_it_rejoins() {
     });
     assert!(unconfirmed.contains("Its lag is unknown"), "{unconfirmed}");
     assert_eq!(region(&cluster, 1, "b").unwrap()["lag_ms"], Value::Null);
+    until("the standby members reach each other", || {
+        let view: Value = serde_json::from_str(try_at(&cluster, 1, "cluster").text()).ok()?;
+        (view["members"][0]["reachable"] == false && view["members"][2]["reachable"] == true).then_some(())
+    });
 
     assert_eq!(force(&cluster, 1, "b")["voters"].as_array().unwrap().len(), 2);
     assert_eq!(cluster.command(2, &["get", "kept"])["value"], "v");

@@ -181,6 +181,9 @@ fn print(context: &mut Context, tenant: &Tenant<'_>) -> Result<(), Failure> {
         format!("# The tenant {name} has the {buckets} with a quota of {}.", format_bytes(*max_bytes)),
         "# Its token cannot be shown again.".to_owned(),
         "# With a private CA, also set DREY_TLS_CA, ETCDCTL_CACERT and CONSUL_CACERT to its file.".to_owned(),
+        "# If the nodes require client certificates, also set DREY_TLS_CERT and DREY_TLS_KEY, ETCDCTL_CERT and"
+            .to_owned(),
+        "# ETCDCTL_KEY, and CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY.".to_owned(),
         export("DREY_SERVER", &settings.drey_server),
         export("DREY_TOKEN", token),
         "# etcd".to_owned(),

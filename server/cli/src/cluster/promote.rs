@@ -6,13 +6,13 @@ use std::time::Duration;
 use clap::Args;
 use drey_client::proto::member::Role;
 use drey_client::proto::{PromoteRequest, PromoteResponse, StatusResponse};
-use drey_client::{Client, Code};
+use drey_client::{Client, Code, Credentials};
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::survey::{Survey, summarize};
 use super::waiting::Waiting;
-use super::{POLL_INTERVAL, WAIT_MAX, status};
+use super::{POLL_INTERVAL, WAIT_MAX};
 use crate::output::{confirm, printable};
 use crate::{Context, Exit, Failure};
 
@@ -147,11 +147,16 @@ fn obstacles(survey: &Survey, member_changes: u64) -> Vec<String> {
 async fn forced(context: &mut Context, request: PromoteRequest, is_confirmed: bool) -> Result<(), Failure> {
     let region = request.region.clone();
     let what = format!("cannot promote region {region} by force");
+    let mut login = context.login.clone();
+    // A token limits a call that also has the secret, and a node that has started without a quorum cannot check tokens.
+    if matches!(login.credentials, Some(Credentials::Secret(_))) {
+        login.token = None;
+    }
     // A client that finds other members by itself could end up in the former region.
-    let client = context.login.client(context.servers.clone())?.discover(false).sessions(false).connect();
+    let client = login.client(context.servers.clone())?.discover(false).sessions(false).connect();
     let client = client.map_err(|error| refusal(context, &what, &error))?;
     let patient = client.with_timeout(FORCED_CALL_WITHIN.max(context.client.timeout()));
-    let before = status(context, &what).await?;
+    let before = context.client.status().await.map_err(|error| refusal(context, &what, &error))?;
     let plan = patient.promote(request.clone()).await.map_err(|error| refusal(context, &what, &error))?;
     for line in describe_loss(&region, &plan) {
         eprintln!("{}", printable(line.as_bytes()));
@@ -165,7 +170,7 @@ async fn forced(context: &mut Context, request: PromoteRequest, is_confirmed: bo
         _ => {}
     }
     let address = before.members.iter().find(|member| member.name == plan.member).map(|member| member.address.clone());
-    let promoted = context.login.client(address)?.cluster_of(&before).discover(false).sessions(false).connect();
+    let promoted = login.client(address)?.cluster_of(&before).discover(false).sessions(false).connect();
     let promoted = promoted.map_err(|error| refusal(context, &what, &error))?;
     let done = await_rejoins(&[promoted, client], &before, &plan).await.ok_or_else(|| {
         let what = format!("{} was asked to continue the cluster, but does not tell that it has", plan.member);
@@ -191,7 +196,10 @@ fn describe_loss(region: &str, plan: &PromoteResponse) -> Vec<String> {
             time(plan.standby.map_or(0, |standby| standby.last_write_ms))
         ),
     };
-    let mut lines = vec![format!("{} continues the cluster in region {region}.", plan.member), loss];
+    let mut lines = vec![
+        format!("{} has the most data at present, and would continue the cluster in region {region}.", plan.member),
+        loss,
+    ];
     if !plan.rejoining.is_empty() {
         lines.push(format!(
             "Its data is then copied to {}. Until the first copy is complete, new writes are on one disk.",

@@ -118,7 +118,10 @@ fn check_is_lost(
 }
 
 fn reaches_quorum(name: &str) -> String {
-    format!("{name} still reaches a quorum, so a promotion without --force loses nothing")
+    format!(
+        "{name} still reaches a quorum, so a promotion without --force loses nothing. If the primary region has only \
+         just stopped, repeat the command in a few seconds"
+    )
 }
 
 /// Returns the member that is `wanted`, or else the one that loses least, with what it has.
