@@ -8,6 +8,7 @@
 //! 3  it cannot run there: nothing
 //! 4  the task of a waiter: since us u64 | number u64 | as 0
 //! 5  a task with operations, since format 18: as 0
+//! 6  the client of a task has left, since format 19: name length u8 | bucket
 //! ```
 
 use bytes::{BufMut, Bytes};
@@ -18,6 +19,7 @@ use crate::codec::{Cursor, DecodeError};
 use crate::limits::{TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::machine::rounds::receipts::{put_id, take_id};
 use crate::machine::{reply, take_bucket};
+use crate::name::BucketName;
 use crate::operation::{Owner, WriteId};
 use crate::types::{GroupId, NodeId};
 
@@ -27,6 +29,7 @@ const ERROR: u8 = 2;
 const UNSUPPORTED: u8 = 3;
 const TASK_OF_WAITER: u8 = 4;
 const TASK_WITH_OPERATIONS: u8 = 5;
+const WITHDRAWAL: u8 = 6;
 
 /// A task on its way to the leader, or its outcome on the way back.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,8 +44,14 @@ pub struct Message {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Content {
-    Task { task: Task, id: WriteId, deadline_in_ms: u64 },
+    Task {
+        task: Task,
+        id: WriteId,
+        deadline_in_ms: u64,
+    },
     Outcome(Outcome),
+    /// Asks the executor of this bucket to refuse the task, if that still waits.
+    Withdrawal(BucketName),
 }
 
 codec! { struct Waiter { since_us, number } }
@@ -87,6 +96,11 @@ impl Message {
                 reply::encode(&Err(error.clone()), out);
             }
             Content::Outcome(Outcome::Unsupported) => out.put_u8(UNSUPPORTED),
+            Content::Withdrawal(bucket) => {
+                out.put_u8(WITHDRAWAL);
+                out.put_u8(bucket.as_bytes().len() as u8);
+                out.put_slice(bucket.as_bytes());
+            }
         }
     }
 
@@ -100,6 +114,7 @@ impl Message {
                 let task = Task {
                     extra_ms: 0,
                     settle_ms: 0,
+                    client: 0,
                     has_operations: kind == TASK_WITH_OPERATIONS,
                     bucket: take_bucket(&mut input)?,
                     owner,
@@ -114,6 +129,10 @@ impl Message {
                 Content::Outcome(Outcome::Failed(error.ok_or(DecodeError("an error that is none"))?))
             }
             UNSUPPORTED => input.finish().map(|()| Content::Outcome(Outcome::Unsupported))?,
+            WITHDRAWAL => {
+                let bucket = take_bucket(&mut input)?;
+                input.finish().map(|()| Content::Withdrawal(bucket))?
+            }
             _ => return Err(DecodeError("unknown kind of message about a task")),
         };
         Ok(Message { group, origin, attempt, content })

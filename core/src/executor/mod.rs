@@ -61,12 +61,15 @@ pub struct Task {
     /// [`internal::run_operations`], unless the leader logs it as it is.
     #[doc(hidden)]
     pub has_operations: bool,
+    /// The number by which its node can [withdraw](crate::Shard::withdraw_tasks) it, or 0. Other nodes do not get it.
+    #[doc(hidden)]
+    pub client: u64,
 }
 
 impl Task {
     /// Creates a task.
     pub fn new(bucket: BucketName, owner: Owner, program: Bytes) -> Task {
-        Task { bucket, owner, program, waiter: None, extra_ms: 0, settle_ms: 0, has_operations: false }
+        Task { bucket, owner, program, waiter: None, extra_ms: 0, settle_ms: 0, has_operations: false, client: 0 }
     }
 }
 

@@ -80,6 +80,18 @@ impl<T> Turns<T> {
         self.0.retain(|(_, items)| !items.is_empty());
     }
 
+    /// Removes the items that meet a condition, and returns them.
+    pub(crate) fn extract_if(&mut self, is_wanted: impl Fn(&T) -> bool) -> Vec<T> {
+        let mut extracted = Vec::new();
+        for (_, items) in &mut self.0 {
+            let (wanted, others): (VecDeque<T>, VecDeque<T>) = items.drain(..).partition(&is_wanted);
+            extracted.extend(wanted);
+            *items = others;
+        }
+        self.0.retain(|(_, items)| !items.is_empty());
+        extracted
+    }
+
     fn take(&mut self, owner: Owner) -> VecDeque<T> {
         let place = self.0.iter().position(|(waiting, _)| *waiting == owner);
         place.and_then(|place| self.0.remove(place)).map(|(_, items)| items).unwrap_or_default()

@@ -66,6 +66,7 @@ impl Flow {
         match notice {
             Notice::Task(message) => Some(match &message.content {
                 Content::Task { task, .. } => Flow::of_requests(&task.bucket),
+                Content::Withdrawal(bucket) => Flow::of_requests(bucket),
                 Content::Outcome(_) => Flow::Replies(message.group),
             }),
             Notice::Question(..) => Some(Flow::Questions),

@@ -17,6 +17,7 @@ use drey_core::executor::internal::run_operations;
 use drey_core::executor::{Interpreter, Outcome, Overlay, Task, Waiter};
 use drey_core::internal::Reply;
 use drey_core::limits::VALUE_BYTES_MAX;
+use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::placement::{group_of, shard_of};
 use drey_core::{Error, ShardId};
@@ -98,6 +99,13 @@ impl NodeHandle {
                 Err(Box::pin(quorum_error::explain(&self.shared, group, error, ask)).await)
             }
         }
+    }
+
+    /// Withdraws the tasks of a client that has left, as far as they still wait. A shard whose mailbox is full runs them.
+    #[doc(hidden)]
+    pub fn withdraw_tasks(&self, bucket: &BucketName, client: u64) {
+        let shard = shard_of(group_of(bucket, self.groups()), self.shared.shards);
+        drop(self.send_mail(shard, Mail::Visit(Box::new(move |shard| shard.withdraw_tasks(client)))));
     }
 
     /// Does work that needs no bucket on a thread for tasks. It must not panic.

@@ -67,10 +67,19 @@ impl<B: Backend> Call<B> {
         self.note_sending();
         let mut task = Task::new(bucket.clone(), self.owner(), program);
         (task.waiter, task.extra_ms) = (waiter, left_ms.saturating_sub(TIMEOUT_DEFAULT_MS));
+        task.client = self.client().number;
         let reply = send(task, left_ms).await;
         let took = self.backend().metrics().requests.ended(started, reply.as_ref().err());
         self.end_operation(subject, took, reply.as_ref().err());
         reply
+    }
+
+    /// Withdraws the tasks of this call's connection that still wait for a bucket's executor. They then fail.
+    #[doc(hidden)]
+    pub fn withdraw_tasks(&self, bucket: &BucketName) {
+        if let Ok(node) = self.backend().node() {
+            node.withdraw_tasks(bucket, self.client().number);
+        }
     }
 
     /// Runs a program of Redis's commands, and writes the keys that it has changed to the audit log. `declared` are

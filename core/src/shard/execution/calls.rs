@@ -28,7 +28,9 @@ use crate::shard::Shard;
 use crate::small_limits;
 use crate::sorted::SortedMap;
 use crate::types::{GroupId, NodeId, RequestId, Term, Tick};
-use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_RENAMES};
+use crate::wire::format::{
+    FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_RENAMES, FORMAT_WITH_WITHDRAWALS,
+};
 
 /// An attempt without an answer is in doubt after this time, because a message may be lost.
 const DOUBT_AFTER_MS: u64 = 5_000;
@@ -161,6 +163,29 @@ impl Shard {
     pub fn repeats_calls(&self, group: GroupId) -> bool {
         let raft = self.replicas.get(&group).map(|replica| &replica.raft);
         self.cluster_format() >= FORMAT_WITH_RENAMES && raft.is_some_and(|raft| raft.voters() != [self.config.node])
+    }
+
+    /// Asks the executors to refuse the tasks of a [client](Task::client) that has left, so that they do not delay others.
+    /// A task that has begun is not affected, and each task still gets its answer.
+    #[doc(hidden)]
+    pub fn withdraw_tasks(&mut self, client: u64) {
+        let mut withdrawals = Vec::new();
+        for (&attempt, (call, awaits)) in self.execution.calls.sent.iter() {
+            if matches!(&call.work, Work::Task(task) | Work::OwnTask(task) if task.client == client) {
+                withdrawals.push((attempt, call.group, call.work.bucket().clone(), *awaits));
+            }
+        }
+        let origin = self.config.node;
+        for (attempt, group, bucket, awaits) in withdrawals {
+            match awaits {
+                Awaits::Shard => self.execution.withdraw(&bucket, origin, attempt),
+                Awaits::Peer { peer, .. } if self.cluster_format() >= FORMAT_WITH_WITHDRAWALS => {
+                    let content = Content::Withdrawal(bucket);
+                    self.execution.messages.push((peer, Message { group, origin, attempt, content }));
+                }
+                Awaits::Peer { .. } | Awaits::Settlement => {}
+            }
+        }
     }
 
     pub(in crate::shard) fn accept_call(&mut self, id: RequestId, deadline_ms: u64, work: Work) -> Result<(), Error> {

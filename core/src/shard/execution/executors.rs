@@ -31,7 +31,7 @@ use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
 use crate::sorted::SortedSet;
-use crate::types::{GroupId, LogIndex, Term, Tick};
+use crate::types::{GroupId, LogIndex, NodeId, Term, Tick};
 
 /// The longest time for which a fence holds writes. A script of Redis may take 5 s.
 const FENCE_MS_MAX: u64 = 6_000;
@@ -60,6 +60,8 @@ pub(super) type Ran = Vec<(Queued, Outcome)>;
 #[derive(Default)]
 pub(super) struct Executor {
     pub(super) waiting: Turns<Queued>,
+    /// The origins and attempts of the tasks that the next round refuses. The running round may have them now.
+    withdrawn: BTreeSet<(NodeId, u64)>,
     step: Step,
     /// The rounds whose writes are under way: at most two.
     pub(super) commits: Vec<Commit>,
@@ -166,7 +168,31 @@ impl Executor {
     }
 }
 
+impl Execution {
+    /// Lets the executors of a bucket refuse a task, unless they have run it.
+    pub(super) fn withdraw(&mut self, bucket: &BucketName, origin: NodeId, attempt: u64) {
+        for (_, executor) in self.executors.iter_mut().filter(|(name, _)| name.bucket == *bucket) {
+            if executor.withdrawn.len() < REQUESTS_PENDING_MAX {
+                executor.withdrawn.insert((origin, attempt));
+            }
+        }
+    }
+}
+
 impl Shard {
+    /// Refuses the withdrawn tasks that wait for an executor between two rounds.
+    fn refuse_withdrawn(&mut self, now: Tick, name: &ExecutorName, out: &mut Vec<Output>) {
+        let Some(executor) = self.execution.executors.get_mut(name) else { return };
+        let withdrawn = mem::take(&mut executor.withdrawn);
+        if withdrawn.is_empty() {
+            return;
+        }
+        for queued in executor.waiting.extract_if(|queued| withdrawn.contains(&(queued.origin, queued.attempt))) {
+            let why = "the commands have waited long, and their client has closed the connection";
+            self.end_task(now, &queued, Outcome::Failed(Error::Refused(why.to_owned())), out);
+        }
+    }
+
     pub(super) fn queue_task(&mut self, now: Tick, term: Option<Term>, queued: Queued, out: &mut Vec<Output>) {
         let name = ExecutorName { bucket: queued.task.bucket.clone(), term };
         let waiting = &mut self.execution.executors.entry(name).or_default().waiting;
@@ -221,6 +247,7 @@ impl Shard {
         let Execution { executors, proposed_rounds, .. } = &self.execution;
         let beginning = executors.iter().filter(|(_, executor)| executor.can_begin(*proposed_rounds));
         for name in beginning.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            self.refuse_withdrawn(now, &name, out);
             self.form_round(now, name, out);
         }
     }

@@ -164,6 +164,7 @@ impl Shard {
                 out.push(Output::Report(Event::MessageRejected(from, group, "a task of another group")));
             }
             (content, Some(leader)) => self.execution.messages.push((leader, Message { content, ..message })),
+            (Content::Withdrawal(bucket), None) => self.execution.withdraw(&bucket, origin, attempt),
             (Content::Task { task, id, deadline_in_ms }, None) => {
                 let deadline_ms = now.mono_ms.saturating_add(deadline_in_ms);
                 let queued = Queued { task, id: Some(id), deadline_ms, origin, attempt, sender: from, refusals: 0 };

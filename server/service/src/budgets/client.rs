@@ -47,7 +47,7 @@ pub type Closed = mailbox::Reply<()>;
 pub struct Client {
     pub(super) budgets: Arc<Budgets>,
     pub(super) counts: Arc<Counts>,
-    number: u64,
+    pub(crate) number: u64,
     cors_origins: Arc<[String]>,
     /// Whom the connection counts for: the identity that it has shown last.
     tenant: Cell<Tenant>,

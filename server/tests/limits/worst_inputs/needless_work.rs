@@ -1,13 +1,14 @@
 //! Checks that the cost of a call does not grow with data or clients that it has no use for.
 
 use std::io::{BufReader, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
 use super::measured_node::MeasuredNode;
 use crate::support::http::Client;
+use crate::support::processes::Cluster;
 use crate::support::redis::Redis;
 use crate::support::server::TIMEOUT;
 
@@ -133,6 +134,27 @@ fn scans_end_when_their_callers_have_left() {
         let records: u64 = later_records.take_while(|records| *records > keys / 10).sum();
         assert!(records < CALLERS * keys / 3, "{request:.20}: {records} records were read for {keys} keys");
     }
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn scripts_that_wait_end_when_their_callers_have_left() {
+    const CALLERS: usize = 60;
+    let cluster = Cluster::start_with(&["--max-script-time", "200ms"]);
+    let connect = |node| Redis(BufReader::new(TcpStream::connect(cluster.address(node)).unwrap()));
+    for node in 0..3 {
+        cluster.command(node, &["set", "k", "v"]);
+    }
+    // Together, the scripts would take longer than their deadline. Two of the nodes must ask their leader to withdraw them.
+    let mut callers: Vec<Redis> = (0..3 * CALLERS).map(|number| connect(number % 3)).collect();
+    for caller in &mut callers {
+        caller.0.get_mut().write_all(b"EVAL \"while true do end\" 0\r\n").unwrap();
+        caller.0.get_mut().shutdown(Shutdown::Write).unwrap();
+    }
+    for reply in callers.iter_mut().map(Redis::reply) {
+        assert!(reply.contains("was stopped") || reply.contains("has closed the connection"), "{reply}");
+    }
+    assert_eq!(connect(0).request("EVAL \"return 7\" 0"), ":7");
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub(super) struct Tasks {
     /// Whether the node cannot run tasks as a leader, like an embedded one.
     is_embedded: bool,
     sessions_expire: bool,
+    /// Whether the node withdraws a third of its tasks when the next one arrives, as if their clients had left.
+    withdraws: bool,
     /// The results of rounds, with their times and their shards.
     finished: Vec<(u64, usize, FinishedRound)>,
     /// The requests that must not end with an unknown outcome.
@@ -78,6 +80,7 @@ impl Tasks {
             rng,
             is_embedded,
             sessions_expire,
+            withdraws: Rng::stream(plan.seed, "withdrawals", 0).chance(150),
             finished,
             repeated,
             found,
@@ -189,6 +192,10 @@ impl Process {
                 let mut task = Task::new(command.bucket.clone(), Owner::ANONYMOUS, program.into());
                 if *by == 0 && id.0.is_multiple_of(2) {
                     return self.accept_in_batch(id, request.deadline_ms, Call::Query(task), now_ms);
+                }
+                if self.tasks.withdraws {
+                    task.client = 1 + id.0 % 3;
+                    running.shard.withdraw_tasks(task.client);
                 }
                 // Some tasks use the end of their time only to learn their outcome, as pops do.
                 task.settle_ms = if id.0.is_multiple_of(4) { 400 } else { 0 };

@@ -236,6 +236,10 @@ impl Session {
                 None if LONG_READS.contains(&invocation.command.name) => {
                     Box::pin(self.run_long_read(call, invocation, connection)).await
                 }
+                None if invocation.command.name == "EXEC" => {
+                    let bucket = self.bucket.clone();
+                    Box::pin(withdrawn_if_left(call, &bucket, connection, self.run_alone(call, invocation))).await
+                }
                 // Boxed, because these are rare, and would make the future of every command larger.
                 None => Box::pin(self.run_alone(call, invocation)).await,
             },
@@ -299,7 +303,11 @@ impl Session {
                 follows_pop: false,
             };
             self.has_popped |= invocations.last().is_some_and(|last| last.command.is_pop());
-            batch::run(call, batch, reply).await;
+            if invocations.iter().any(|invocation| matches!(invocation.command.action, Action::Script)) {
+                Box::pin(withdrawn_if_left(call, &self.bucket, connection, batch::run(call, batch, reply))).await;
+            } else {
+                batch::run(call, batch, reply).await;
+            }
             if let Some(tracking) = &mut self.tracking {
                 tracking.after(&self.bucket, &invocations);
             }
@@ -413,4 +421,20 @@ impl Session {
         });
         self.bucket = bucket;
     }
+}
+
+/// Runs commands that can keep a bucket's executor busy for long. If their client leaves while they wait for it, they are
+/// refused. Once they have begun, they run to their end, as in Redis.
+async fn withdrawn_if_left<T>(
+    call: &Call,
+    bucket: &BucketName,
+    connection: &Connection,
+    run: impl Future<Output = T>,
+) -> T {
+    let withdrawal = async {
+        connection.abandonment().await;
+        call.withdraw_tasks(bucket);
+        future::pending().await
+    };
+    future::or(run, withdrawal).await
 }
