@@ -264,7 +264,8 @@ impl Members {
 
 fn too_few_voters(region: &str, count: usize, needed: usize) -> Error {
     Error::Refused(format!(
-        "region {region} needs {needed} members that can vote, and has {count}. Members with --non-voting never vote"
+        "region {region} needs {needed} members that can vote, and has {count}. Members with --non-voting never vote, and a \
+         node names its region a few seconds after its start"
     ))
 }
 

@@ -32,6 +32,8 @@ pub struct Standby {
     pub is_incomplete: bool,
     /// Whether it may reach a quorum that has voters of another region.
     pub reaches_other_quorum: bool,
+    /// Whether no forced promotion continues with it, because it never votes, or has its data only in memory.
+    pub never_continues: bool,
 }
 
 impl Standby {
@@ -61,6 +63,8 @@ impl Standby {
             last_write_ms: replicas.iter().map(|replica| replica.report.written_ms).max().unwrap_or(0),
             is_incomplete,
             reaches_other_quorum: replicas.iter().filter(has_foreign_voter).any(|replica| !replica.report.is_cut_off),
+            never_continues: shared.identity.engine == Engine::Memory
+                || members.get(shared.node()).is_some_and(|member| member.vote == Vote::Never),
         })
     }
 }

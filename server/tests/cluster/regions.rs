@@ -151,7 +151,7 @@ fn both_regions_have_a_finding_while_they_do_not_reach_each_other() {
 
 #[test]
 #[ignore = "long: .ci/full long-tests"]
-fn a_read_replica_of_the_promoted_region_rejoins_without_a_vote() {
+fn a_read_replica_does_not_hide_the_lag_of_its_region_and_rejoins_without_a_vote() {
     let mut cluster = start(&["a", "b"]);
     let seed = cluster.address(0).to_owned();
     let replica = cluster.join_with("n3", &seed, &["--region", "b", "--non-voting"]);
@@ -160,7 +160,17 @@ fn a_read_replica_of_the_promoted_region_rejoins_without_a_vote() {
     cluster.stop(replica);
     cluster.set_options(replica, &[]);
     cluster.start_node(replica);
+    cluster.wait_until_listening(replica);
+    await_known_lag(&cluster, replica);
+    cluster.stop(1);
+    set(&cluster, 0, "later");
+    cluster.command(replica, &["get", "later"]);
+    assert_eq!(region(&cluster, 0, "b").unwrap()["lag_ms"], Value::Null);
     cluster.kill(0);
+    cluster.start_node(1);
+    until("the warning", || {
+        cluster.refused(1, &["promote", "b", "--force"]).1.contains("n3 has later writes").then_some(())
+    });
     force(&cluster, 1, "b");
     await_roles(&cluster, 1, &["n2 voter", "n3 read replica"]);
 }
@@ -202,6 +212,24 @@ fn the_secret_promotes_a_restarted_standby_even_beside_a_token() {
     until("the promotion", || {
         (drey(&address, "--token-file token promote b --force --yes").code == Some(0)).then_some(())
     });
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn a_promotion_that_full_disks_could_not_commit_is_refused() {
+    let mut cluster = start(&["a", "a", "b", "b"]);
+    await_roles(&cluster, 0, &["n1 voter", "n2 voter", "n3 standby", "n4 standby"]);
+    let home = Home::new();
+    home.write("drey.toml", "");
+    let config = home.path("drey.toml");
+    cluster.stop(1);
+    cluster.set_options(1, &["--config", config.to_str().unwrap()]);
+    cluster.start_node(1);
+    set(&cluster, 0, "k");
+    home.write("drey.toml", "min-free-disk = \"1000000GiB\"");
+    cluster.command(1, &["config", "reload"]);
+    until("the disk counts as full", || try_at(&cluster, 1, "node").text().contains("exhausted").then_some(()));
+    try_at(&cluster, 0, "promote b").failed(REFUSED, &["these have a full disk: n2"]);
 }
 
 /// The archive has a node that was promoted by force, and one that is fenced. `SAVE_REGIONS=1` writes it again.

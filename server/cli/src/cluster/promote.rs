@@ -66,6 +66,10 @@ async fn planned(context: &mut Context, request: PromoteRequest) -> Result<(), F
             Code::NoLeader if !request.all => Failure::of_call(&what, &error, |_| {
                 format!("only if the primary region is lost: {}", context.suggest(&format!("promote {region} --force")))
             }),
+            code if code.outcome_is_unknown() => {
+                let what = format!("the promotion of {subject} is not confirmed, but may still take effect");
+                Failure::of_call(&what, &error, |_| context.suggest("cluster"))
+            }
             _ => refusal(context, &what, &error),
         })?;
         if answer.waits_for.is_empty() {
@@ -200,6 +204,12 @@ fn describe_loss(region: &str, plan: &PromoteResponse) -> Vec<String> {
         format!("{} has the most data at present, and would continue the cluster in region {region}.", plan.member),
         loss,
     ];
+    for name in &plan.ahead {
+        lines.push(format!(
+            "{name} has later writes, but cannot continue the cluster, and will give them up. To keep them, first stop it \
+             and run `drey recover --save FILE` on its data directory."
+        ));
+    }
     if !plan.rejoining.is_empty() {
         lines.push(format!(
             "Its data is then copied to {}. Until the first copy is complete, new writes are on one disk.",

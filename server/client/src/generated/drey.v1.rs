@@ -1312,6 +1312,10 @@ pub struct StandbyStatus {
     /// Whether it may still reach a quorum with voters of another region.
     #[prost(bool, tag = "4")]
     pub reaches_quorum: bool,
+    /// Whether a forced promotion never continues with this member, because it does not vote or has no disk. Its lag then says
+    /// nothing about its region.
+    #[prost(bool, tag = "5")]
+    pub never_continues: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PromoteRequest {
@@ -1353,6 +1357,9 @@ pub struct PromoteResponse {
     /// With `force`: the members of the region that do not answer. They rejoin when they return.
     #[prost(string, repeated, tag = "7")]
     pub silent: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// With `force`: the members of the region that have later writes than `member`, but cannot continue the cluster.
+    #[prost(string, repeated, tag = "8")]
+    pub ahead: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ClaimPromotionRequest {

@@ -1,6 +1,7 @@
 //! The rule about a standby region that a forced promotion could not rely on.
 
 use drey_client::proto::Finding;
+use drey_core::system::Vote;
 
 use super::sample::{Sample, Samples};
 use crate::json::regions::describe_lag;
@@ -38,15 +39,20 @@ fn regions_out_of_reach(samples: &Samples) -> Vec<Finding> {
     let Sample { regions, status, .. } = &samples.latest;
     let is_primary = regions.primary.is_some() && regions.of(status.node) == regions.primary.as_deref();
     let (true, Some(span)) = (is_primary, samples.span(LAG_MS)) else { return Vec::new() };
+    // A forced promotion cannot use the data of a member that never votes.
+    let candidates = || status.members.iter().filter(|member| member.vote != Vote::Never);
     let is_reached = |region: &str| {
-        let mut members = status.members.iter().filter(|member| regions.of(member.id) == Some(region));
+        let mut members = candidates().filter(|member| regions.of(member.id) == Some(region));
         members.any(|member| span.iter().any(|sample| sample.status.is_reachable(member.id)))
     };
     let finding = |region| Finding {
         summary: format!("the standby region {region} is out of reach"),
-        evidence: format!("none of its members has answered for {}, so its lag is unknown", describe_lag(LAG_MS)),
+        evidence: format!(
+            "none of its members that can vote has answered for {}, so its lag is unknown",
+            describe_lag(LAG_MS)
+        ),
         next: "check the link between the regions, and whether its members run".to_owned(),
         ..Finding::default()
     };
-    status.members.iter().filter_map(|member| regions.of(member.id)).filter(|it| !is_reached(it)).map(finding).collect()
+    candidates().filter_map(|member| regions.of(member.id)).filter(|it| !is_reached(it)).map(finding).collect()
 }

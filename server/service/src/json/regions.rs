@@ -26,7 +26,8 @@ impl<'a> RegionView<'a> {
         status: &'a StatusResponse,
         others: impl IntoIterator<Item = &'b StatusResponse>,
     ) -> Vec<RegionView<'a>> {
-        let lag_of = |one: &StatusResponse| Some((one.node, one.standby?.lag_ms?));
+        let lag_of =
+            |one: &StatusResponse| Some((one.node, one.standby.filter(|standby| !standby.never_continues)?.lag_ms?));
         let lags: Vec<(u64, u64)> = others.into_iter().filter_map(lag_of).chain(lag_of(status)).collect();
         let names: SortedSet<&str> = status.members.iter().map(|member| member.region.as_str()).collect();
         let view = |name: &'a str| {

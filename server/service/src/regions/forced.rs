@@ -120,7 +120,7 @@ fn check_is_lost(
 fn reaches_quorum(name: &str) -> String {
     format!(
         "{name} still reaches a quorum, so a promotion without --force loses nothing. If the primary region has only \
-         just stopped, repeat the command in a few seconds"
+         just stopped, repeat the command in a few seconds. If it runs but takes no writes, stop its members first"
     )
 }
 
@@ -146,6 +146,10 @@ fn propose(
         let verb = if wanted.is_empty() { "answers and has" } else { "is no member that has" };
         return Err(Error::Refused(format!("in region {region}, {who} {verb} the data of all groups on its disk")));
     };
+    let is_ahead = |(other, status): &&(&Member, StatusResponse)| {
+        known.regions().of(other.id) == Some(region)
+            && status.standby.is_some_and(|other| other.never_continues && other.last_write_ms > standby.last_write_ms)
+    };
     let is_silent = |member: &&Member| running.iter().all(|(other, _)| other.id != member.id);
     Ok(PromoteResponse {
         member: member.name.clone(),
@@ -153,6 +157,7 @@ fn propose(
         complete_until_ms: standby.lag_ms.map(|lag_ms| asked_ms.saturating_sub(lag_ms)),
         rejoining: candidates().map(|(other, _)| other.name.clone()).filter(|name| *name != member.name).collect(),
         silent: known.candidates(region).filter(is_silent).map(|other| other.name.clone()).collect(),
+        ahead: running.iter().filter(is_ahead).map(|(other, _)| other.name.clone()).collect(),
         ..PromoteResponse::default()
     })
 }

@@ -71,8 +71,8 @@ fn command_of(change: RegionChange) -> Command {
 
 /// Returns the state of a node as a standby member, if it is one.
 pub(crate) fn standby_status(node: &NodeHandle) -> Option<StandbyStatus> {
-    let Standby { lag_ms, last_write_ms, is_incomplete, reaches_other_quorum } = Standby::of(node)?;
-    Some(StandbyStatus { lag_ms, last_write_ms, is_incomplete, reaches_quorum: reaches_other_quorum })
+    let Standby { lag_ms, last_write_ms, is_incomplete, reaches_other_quorum, never_continues } = Standby::of(node)?;
+    Some(StandbyStatus { lag_ms, last_write_ms, is_incomplete, reaches_quorum: reaches_other_quorum, never_continues })
 }
 
 /// `Cluster.Promote`.

@@ -66,6 +66,7 @@ pub(super) async fn promote(call: &Call, region: &str) -> Result<PromoteResponse
     if !waits_for.is_empty() {
         return Ok(PromoteResponse { waits_for, ..PromoteResponse::default() });
     }
+    check_voters_have_space(call, &members).await?;
     let voters: Vec<_> = running.iter().map(|(member, _)| member.id).collect();
     // The new leaders ship the backup.
     if let Some(backup) = members.backup() {
@@ -74,6 +75,23 @@ pub(super) async fn promote(call: &Call, region: &str) -> Result<PromoteResponse
     }
     let promotions = members.regions().promotions;
     store(&administration, call, RegionChange::Promote { region: region.to_owned(), voters, promotions }).await
+}
+
+/// Fails if the present voters cannot commit a promotion. It would wait in their log, and take effect whenever they have space.
+async fn check_voters_have_space(call: &Call, members: &Members) -> Result<(), Error> {
+    let voters = members.iter().filter(|member| member.vote == Vote::Has && !members.is_standby(member.id));
+    let voters = statuses(call, voters).await;
+    let is_full = |status: &StatusResponse| status.disk_space.as_ref().is_some_and(|space| space.level == "exhausted");
+    let full = voters.iter().filter(|(_, status)| status.as_ref().is_ok_and(is_full));
+    let full: Vec<&str> = full.map(|(member, _)| member.name.as_str()).collect();
+    if 2 * full.len() < voters.len() {
+        return Ok(());
+    }
+    Err(Error::Refused(format!(
+        "the voters cannot commit a promotion, because these have a full disk: {}. Free some space there, or stop all \
+         voters once the standby has caught up, and use --force",
+        full.join(", ")
+    )))
 }
 
 /// Returns why a member should not get a vote yet.
