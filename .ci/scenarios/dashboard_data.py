@@ -124,7 +124,7 @@ def collections(user, node):
     user.go("#/data/default?key=events")
     first = table.locator("tbody tr").first
     expect(first).to_contain_text("number: 60")
-    expect(user.page.get_by_role("table", name="Groups")).to_contain_text("mailers")
+    expect(user.page.get_by_role("table", name="Groups", exact=True)).to_contain_text("mailers")
     user.press("Add")
     user.answer("Add", fields="url: http://a\nsize: 1")
     expect(first).to_contain_text("url: http://a")
