@@ -386,7 +386,7 @@ fn open_authority(Samples { latest, .. }: &Samples) -> Vec<Finding> {
 fn no_backup(Samples { latest, .. }: &Samples) -> Vec<Finding> {
     let missing = (latest.is_ready && latest.backup.is_none()).then(|| Finding {
         summary: "the cluster does not back itself up".to_owned(),
-        evidence: "no continuous backup is set, and replicas repeat every mistake".to_owned(),
+        evidence: "no continuous backup is set, and replication does not undo a wrong delete".to_owned(),
         next: "`drey backup to s3://BUCKET/FOLDER`, or to a directory".to_owned(),
         is_notice: true,
         ..Finding::default()
