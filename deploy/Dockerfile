@@ -10,7 +10,7 @@
 # no shell.
 ARG BASE=gcr.io/distroless/cc-debian12:nonroot
 
-FROM rust:1-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /drey
 COPY . .
 # `drey --version` shows it: --build-arg DREY_COMMIT=$(git rev-parse --short=8 HEAD)

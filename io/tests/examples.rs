@@ -11,9 +11,9 @@ use crate::ports::reserve_address;
 
 fn command(example: &str) -> Command {
     let tests = std::env::current_exe().unwrap();
-    let program = tests.ancestors().nth(2).unwrap().join("examples").join(example);
-    assert!(program.exists(), "{example} is not built: run cargo build --workspace --examples");
-    Command::new(program)
+    // Cargo does not promise how far below the profile's directory a test is.
+    let program = tests.ancestors().map(|above| above.join("examples").join(example)).find(|path| path.is_file());
+    Command::new(program.unwrap_or_else(|| panic!("{example} is not built: run cargo build --workspace --examples")))
 }
 
 fn run(example: &str, directory: &Path) -> String {

@@ -5,8 +5,8 @@ runs:
   steps:
     # A fixed version, because each new one brings new lints.
     - run: |
-        rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt
-        rustup default 1.95.0
+        rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt
+        rustup default 1.100.1
       shell: bash
     - uses: mamba-org/setup-micromamba@v2
       with:

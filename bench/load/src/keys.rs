@@ -6,7 +6,7 @@
 use std::fmt;
 use std::str::FromStr;
 
-use rand::Rng;
+use rand::{Rng, RngExt};
 use rand_distr::{Distribution as _, Zipf};
 
 /// A prime above every allowed key count. Multiplication by it permutes the numbers below any such

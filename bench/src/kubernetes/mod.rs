@@ -19,7 +19,7 @@ use drey_load::grpc::{Link, Messages, write_message};
 use drey_load::{Access, Error};
 use prost::Message;
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use drey_etcd_api::{HeaderResponse, RangeRequest, RangeResponse, RevisionRequest};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use tokio::task::JoinSet;
 
 use super::{COMPACT, Client, PAGE_KEYS, RANGE, ensure};

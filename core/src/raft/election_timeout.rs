@@ -112,12 +112,8 @@ fn election_timeout(
     retry: u64,
     ticks: usize,
 ) -> usize {
-    let mut bytes = [0; 48];
     let words = [seed, u64::from(group.0), node.0, term, role as u64, retry];
-    for (place, word) in bytes.chunks_exact_mut(8).zip(words) {
-        place.copy_from_slice(&word.to_le_bytes());
-    }
-    ticks + (xxh3_64(&bytes) % ticks as u64) as usize
+    ticks + (xxh3_64(words.map(u64::to_le_bytes).as_flattened()) % ticks as u64) as usize
 }
 
 #[cfg(test)]

@@ -98,7 +98,7 @@ const CHILD: &str = "DREY_TEST_WRITE_INTO";
 fn write_until_killed<E: Engine>(directory: &Path) -> ! {
     let mut store = E::open_busy(directory);
     let count = store.get(b"count").unwrap().map_or(0, |count| String::from_utf8_lossy(&count).parse().unwrap());
-    for number in count + 1.. {
+    for number in count + 1..=u64::MAX {
         store.write(batch(number)).unwrap();
         if number % 8 == 0 {
             store.persist().unwrap();

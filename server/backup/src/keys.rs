@@ -1,6 +1,8 @@
 //! Encryption with [age](https://age-encryption.org). The nodes have only public keys, so they cannot read
 //! their own backups.
 
+#![expect(deprecated, reason = "users have X25519 keys, and nodes of earlier releases know no other kind")]
+
 use std::fs::File;
 use std::io::{self, BufRead, Read, Write};
 use std::path::Path;
@@ -37,7 +39,8 @@ pub fn new_key() -> (String, String) {
 impl PublicKeys {
     /// The error does not repeat a key: it may be a private one.
     pub fn parse(keys: &[String]) -> Result<PublicKeys, String> {
-        let parse = |key: &String| match key.trim().parse() {
+        // Keys are valid in either case, but age parses only the usual one.
+        let parse = |key: &String| match key.trim().to_ascii_lowercase().parse() {
             Ok(key) => Ok(key),
             Err(_) if key.to_ascii_uppercase().contains(PRIVATE_START) => {
                 Err("this is a private key: give its public key, which begins with age1".to_owned())
@@ -75,7 +78,8 @@ impl PrivateKeys {
         read.map_err(|error| format!("cannot read {shown}: {error}"))?;
         let text = SecretString::from(text);
         let lines = text.expose_secret().trim_start_matches('\u{feff}').lines().map(str::trim);
-        let keys = lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::parse);
+        let keys = lines.filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let keys = keys.map(|key| SecretString::from(key.to_ascii_uppercase()).expose_secret().parse());
         let keys = keys.collect::<Result<Vec<Identity>, _>>().ok().filter(|keys| !keys.is_empty());
         self.0.extend(keys.ok_or(format!("{shown} is no key file: its keys begin with {PRIVATE_START}1"))?);
         Ok(())
@@ -109,5 +113,26 @@ impl<R: Read> Read for Decrypted<R> {
             }
             _ => error,
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_work_in_either_case() {
+        let (text, public) = new_key();
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), text.to_ascii_lowercase()).unwrap();
+        let mut private = PrivateKeys::default();
+        private.add_file(file.path()).unwrap();
+        let keys = PublicKeys::parse(&[public.to_ascii_uppercase()]).unwrap();
+        assert_eq!(keys.to_texts(), [public]);
+
+        let mut writer = keys.encrypt(Vec::new()).unwrap();
+        writer.write_all(b"data").unwrap();
+        let encrypted = writer.finish().unwrap();
+        assert_eq!(io::read_to_string(private.decrypt(&encrypted[..]).unwrap()).unwrap(), "data");
     }
 }

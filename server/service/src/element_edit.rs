@@ -85,7 +85,7 @@ impl ElementEdit {
         let key = self.key.as_bytes();
         let single = |name, arguments: &[Bytes]| line(name, [key].into_iter().chain(arguments).cloned().collect());
         let checked = |(read, place): (&'static str, &Bytes), expected: &Bytes, write: &'static str, rest: &[Bytes]| {
-            let script = format!("{:x}", Sha1::digest(CHECKED_WRITE)).into();
+            let script = Sha1::digest(CHECKED_WRITE).0.map(|byte| format!("{byte:02x}")).concat().into();
             let first = [script, "1".into(), key.clone(), read.into(), place.clone(), expected.clone(), write.into()];
             line("EVALSHA", [&first, rest].concat())
         };

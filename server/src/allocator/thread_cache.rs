@@ -96,7 +96,7 @@ fn layout_of(class: usize) -> Layout {
 pub(super) struct Cached;
 
 // SAFETY: mimalloc gets the layout of a block's class, if it has one, and otherwise its own. So each
-// block of a class serves any layout of that class. Since Rust 1.93, `thread_local!` does not call
+// block of a class serves any layout of that class. `thread_local!` does not call
 // the global allocator.
 unsafe impl GlobalAlloc for Cached {
     #[inline]

@@ -55,7 +55,7 @@ fn lost_key_comes_back<S: Store>(engine: &str, open: impl Fn(&std::path::Path) -
         // applied yet.
         let busy = client.bucket("default");
         let writer = tokio::spawn(async move {
-            for at in 0.. {
+            for at in 0..u64::MAX {
                 busy.put(format!("busy-{}", at % 1_000), "v").await.unwrap();
             }
         });

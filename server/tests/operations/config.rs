@@ -86,7 +86,7 @@ fn logged(log: &Path, setting: &str) -> Vec<Value> {
 #[test]
 fn a_running_node_applies_new_limits_and_reports_what_needs_a_restart() {
     // The tests may run under `nohup`. With a handler here, the node starts with the default.
-    signal_hook::flag::register(signal_hook::consts::SIGHUP, Default::default()).unwrap();
+    signal_hook::flag::register(signal_hook::consts::SIGHUP, std::sync::Arc::default()).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let (file, log) = (directory.path().join("drey.toml"), directory.path().join("log"));
     let write = |text: &str| std::fs::write(&file, text).unwrap();

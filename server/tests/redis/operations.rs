@@ -3,7 +3,7 @@
 use std::thread;
 
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::cluster::{connect, start, wait_for};
 use crate::support::processes::Cluster;

@@ -430,5 +430,5 @@ fn floods_ms(plan: &Plan) -> Vec<u64> {
 
 /// Returns the request ids in a datagram between clients and nodes.
 pub fn request_ids(body: &[u8]) -> impl Iterator<Item = RequestId> {
-    body.chunks_exact(8).filter_map(|chunk| chunk.first_chunk().map(|id| RequestId(u64::from_le_bytes(*id))))
+    body.as_chunks().0.iter().map(|id| RequestId(u64::from_le_bytes(*id)))
 }

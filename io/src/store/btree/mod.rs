@@ -180,7 +180,7 @@ impl Read for BtreeView {
         if start >= end {
             return Ok(());
         }
-        let mut pairs = ReadableTable::range::<&[u8]>(self.table()?, start..end).map_err(failed)?;
+        let mut pairs = self.table()?.range(start..end).map_err(failed)?;
         while let Some(pair) = if reverse { pairs.next_back() } else { pairs.next() } {
             let (key, value) = pair.map_err(failed)?;
             if visit(key.value(), checked(key.value(), value.value())?).is_break() {

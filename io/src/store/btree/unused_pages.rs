@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
-use redb::{CompactionError, Database, ReadableDatabase, ReadableTableMetadata};
+use redb::{CompactionError, CompactionMode, Database, ReadableDatabase, ReadableTableMetadata};
 
 use super::TABLE;
 use crate::files::disk_space::{enough_to_start, free_bytes};
@@ -81,7 +81,7 @@ impl UnusedSpace {
         }
         let began = Instant::now();
         loop {
-            match database.compact() {
+            match database.compact(CompactionMode::Balanced) {
                 Err(CompactionError::TransactionInProgress) if began.elapsed() >= READS_END_WITHIN => return Ok(()),
                 Err(CompactionError::TransactionInProgress) => std::thread::sleep(READS_END_WITHIN / 20),
                 Err(error) => return Err(error.into()),

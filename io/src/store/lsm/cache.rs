@@ -23,8 +23,6 @@ use super::tree::locked;
 
 /// About the memory that a pair needs in addition to its key and value.
 const PAIR_OVERHEAD_BYTES: usize = 150;
-/// The size of a typical pair, by which the cache estimates how many it will have.
-const PAIR_BYTES_TYPICAL: usize = 512;
 /// The cache has parts of at least this size, each with its own lock.
 const PART_BYTES_MIN: usize = 4 << 20;
 const PARTS_MAX: usize = 512;
@@ -63,8 +61,7 @@ impl ValueCache {
     pub(super) fn new(bytes_max: usize) -> ValueCache {
         let parts = (bytes_max / PART_BYTES_MIN).clamp(1, PARTS_MAX);
         let part_bytes = bytes_max / parts;
-        let part =
-            |_| Mutex::new(Part::with_weighter(part_bytes / PAIR_BYTES_TYPICAL, part_bytes as u64, MemoryWeighter));
+        let part = |_| Mutex::new(Part::with_weighter(part_bytes as u64, MemoryWeighter));
         ValueCache::of(Arc::new(Shared {
             parts: (0..parts).map(part).collect(),
             bytes_max,
@@ -96,7 +93,7 @@ impl ValueCache {
         let (mut part, changed) = self.part_and_stripe(key);
         let since = changed.load(Relaxed);
         if since <= batch && !is_history(key) {
-            part.insert(Key::from_slice(key), Cached { value, handle: self.handle, since });
+            part.insert(Key::from(key), Cached { value, handle: self.handle, since });
         }
     }
 
@@ -114,10 +111,7 @@ impl ValueCache {
         let Some(was_absent) = part.peek(key).map(|cached| cached.value.is_none()) else { return };
         match value {
             Some(value) if !was_absent || value.len() <= NEW_VALUE_BYTES_MAX => {
-                part.insert(
-                    Key::from_slice(key),
-                    Cached { value: Some(value.clone()), handle: self.handle, since: batch },
-                );
+                part.insert(Key::from(key), Cached { value: Some(value.clone()), handle: self.handle, since: batch });
             }
             _ => drop(part.remove(key)),
         }

@@ -105,10 +105,10 @@ pub(super) trait Records {
 }
 
 /// Returns the stub of a value with this outline.
-pub(super) fn stub_of(Outline { start, len }: Outline<&[u8]>) -> SmallVec<[u8; 96]> {
-    let mut stub = SmallVec::from_slice(MARK);
-    stub.extend_from_slice(&(len as u64).to_le_bytes());
-    stub.extend_from_slice(start);
+pub(super) fn stub_of(Outline { start, len }: Outline<&[u8]>) -> SmallVec<u8, 96> {
+    let mut stub = SmallVec::from(MARK);
+    stub.extend((len as u64).to_le_bytes());
+    stub.extend(start);
     stub
 }
 

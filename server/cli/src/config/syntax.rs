@@ -9,7 +9,7 @@ use std::thread;
 
 use serde::de::{Deserialize, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::Value as Json;
-use toml_edit::{ImDocument, Item, TableLike};
+use toml_edit::{Document, Item, TableLike};
 
 /// The maximum size of a file. All settings with their explanations take a tenth of this.
 const BYTES_MAX: usize = 1 << 20;
@@ -45,7 +45,7 @@ pub(super) fn parse(path: &Path) -> Result<Group, String> {
 }
 
 fn toml(text: &str) -> Result<Group, String> {
-    let document = ImDocument::parse(text).map_err(|error| {
+    let document = Document::parse(text).map_err(|error| {
         // The message shows the line after a bar.
         error.to_string().lines().filter(|line| !line.contains('|')).map(str::trim).collect::<Vec<_>>().join(", ")
     })?;

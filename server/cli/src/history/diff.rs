@@ -212,7 +212,7 @@ impl Differences {
         before: u64,
         after: u64,
     ) -> Result<Differences, Failure> {
-        let rest = Some(selection.range()?).filter(|_| before != after);
+        let rest = (before != after).then_some(selection.range()?);
         let [before, after] = [before, after].map(|version| State {
             version,
             fetched: [].into(),

@@ -119,7 +119,7 @@ pub(crate) fn confirm(question: &str) -> bool {
 /// Returns the lines of a table, as [`Output::table`] prints it.
 pub(crate) fn table_lines(header: &[&str], numbers: &[usize], rows: Vec<Vec<String>>) -> Vec<String> {
     let mut table = Table::new();
-    table.load_preset(presets::NOTHING).set_header(header).add_rows(rows);
+    table.load_style(presets::NOTHING).set_header(header).add_rows(rows);
     for (index, column) in table.column_iter_mut().enumerate() {
         // Two spaces between columns, none before the first.
         column.set_padding((0, 2));

@@ -51,7 +51,7 @@ pub(super) struct Commands(SortedMap<String, Command>);
 
 /// Returns the fields of a map, which the protocol sends as an array of names and values.
 fn fields(frame: &OwnedFrame) -> impl Iterator<Item = (String, &OwnedFrame)> {
-    items(frame).chunks_exact(2).map(|pair| (text(&pair[0]), &pair[1]))
+    items(frame).as_chunks().0.iter().map(|[name, value]| (text(name), value))
 }
 
 fn items(frame: &OwnedFrame) -> &[OwnedFrame] {

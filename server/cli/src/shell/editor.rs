@@ -9,9 +9,9 @@ use drey_client::{Client, ReadMode, Scan};
 use drey_io::private_files;
 use nu_ansi_term::{Color, Style};
 use reedline::{
-    ColumnarMenu, Completer, DefaultPrompt, DefaultPromptSegment, Emacs, FileBackedHistory, Hinter, History, KeyCode,
-    KeyModifiers, MenuBuilder, Reedline, ReedlineEvent, ReedlineMenu, Signal, Span, Suggestion, ValidationResult,
-    Validator, default_emacs_keybindings,
+    ColumnarMenu, Completer, CompletionResult, DefaultPrompt, DefaultPromptSegment, Emacs, FileBackedHistory, Hinter,
+    History, KeyCode, KeyModifiers, MenuBuilder, Reedline, ReedlineEvent, ReedlineMenu, Signal, Span, Suggestion,
+    ValidationResult, Validator, default_emacs_keybindings,
 };
 use tokio::runtime::Runtime;
 
@@ -137,7 +137,7 @@ struct Completion {
 }
 
 impl Completer for Completion {
-    fn complete(&mut self, line: &str, pos: usize) -> Vec<Suggestion> {
+    fn complete(&mut self, line: &str, pos: usize) -> CompletionResult {
         let typed = &line[..pos];
         let start = typed.rfind(char::is_whitespace).map_or(0, |at| at + 1);
         let (before, word) = typed.split_at(start);
@@ -165,7 +165,7 @@ impl Completer for Completion {
             append_whitespace: true,
             ..Suggestion::default()
         };
-        suggestions.into_iter().map(suggestion).collect()
+        CompletionResult::fresh(suggestions.into_iter().map(suggestion).collect::<Vec<_>>())
     }
 }
 

@@ -198,7 +198,7 @@ fn footer(app: &App, area: Rect, buffer: &mut Buffer) -> Option<(u16, u16)> {
     if let Some(prompt) = &app.prompt {
         return Some(draw_prompt(app, prompt, area, buffer));
     }
-    let events = Some(&app.events).filter(|_| matches!(app.page().view, View::Logs | View::Calls));
+    let events = matches!(app.page().view, View::Logs | View::Calls).then_some(&app.events);
     let message = app.load_error.as_ref().or(events.and_then(|events| events.error.as_ref()));
     let connection_error = app.cluster.connection_error.as_ref().map(|error| &error.message);
     let message = app.notice.as_ref().or(connection_error).or(message);

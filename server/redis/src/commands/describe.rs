@@ -1,7 +1,7 @@
 //! The subcommands of `COMMAND`, and those of `ACL` that only describe.
 
 use bytes::Bytes;
-use rand::Rng;
+use rand::RngExt;
 
 use super::categories::CATEGORIES;
 use super::scan::checked_pattern;

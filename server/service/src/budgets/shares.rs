@@ -116,7 +116,7 @@ impl Usage {
 
 /// Adds to a counter, unless it would exceed `max`. Returns whether it did.
 pub(super) fn try_add(counter: &AtomicU64, amount: u64, max: u64) -> bool {
-    counter.fetch_update(Relaxed, Relaxed, |used| used.checked_add(amount).filter(|used| *used <= max)).is_ok()
+    counter.try_update(Relaxed, Relaxed, |used| used.checked_add(amount).filter(|used| *used <= max)).is_ok()
 }
 
 /// What one tenant has taken. It exists while the tenant has connections or holds something.

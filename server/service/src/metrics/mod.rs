@@ -283,9 +283,8 @@ impl Snapshot {
         )?;
         let help = "Whether the last `drey backup verify` has failed: 1 or 0.";
         out.gauge("drey_backup_verification_failed", help, None, u64::from(state.verification_failure.is_some()))?;
-        // The library does not escape the value of a label.
         let problem = self.backup.as_ref().and_then(|backup| backup.problem.as_ref());
-        let problem = problem.map(|why| (label("why", why.replace(['"', '\\', '\n'], "'")), 1));
+        let problem = problem.map(|why| (label("why", why.clone()), 1));
         out.gauges(
             "drey_backup_problem",
             "What fails in the continuous backup, or why it is late. The value is 1.",

@@ -36,6 +36,8 @@ impl Format {
 /// Converts OpenMetrics to the older format. OpenMetrics describes a counter without the `_total`
 /// of its samples, and the older format with it. The older format has neither units nor an end
 /// marker.
+///
+/// The library's own encoder of that format writes `le="1"` for `le="1.0"`, which would rename users' series.
 fn plain(open_metrics: &str) -> String {
     let mut text = String::with_capacity(open_metrics.len());
     let mut lines = open_metrics.lines().peekable();
@@ -125,8 +127,7 @@ impl Writer<'_> {
 }
 
 fn encode_durations(metric: &mut MetricEncoder<'_>, durations: &Durations) -> fmt::Result {
-    // The format writes the largest number as infinity.
-    let seconds = |bound: Option<Duration>| bound.map_or(f64::MAX, |bound| bound.as_secs_f64());
+    let seconds = |bound: Option<Duration>| bound.map_or(f64::INFINITY, |bound| bound.as_secs_f64());
     let classes: Vec<_> = durations.classes().map(|(bound, count)| (seconds(bound), count)).collect();
     let exemplars = None::<&HashMap<usize, Exemplar<NoLabelSet, f64>>>;
     metric.encode_histogram(durations.total.as_secs_f64(), durations.count(), &classes, exemplars)

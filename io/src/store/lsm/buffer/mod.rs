@@ -27,7 +27,7 @@ use array::{Probe, SortedArray};
 use newest::Newest;
 
 /// Most keys lie in the nodes of the tree and in the arrays, so that a search follows no pointers to them.
-pub(super) type Key = SmallVec<[u8; 40]>;
+pub(super) type Key = SmallVec<u8, 40>;
 
 /// About the memory that a change needs in addition to its key and value.
 const CHANGE_OVERHEAD_BYTES: usize = 120;
@@ -86,7 +86,7 @@ impl Buffer {
     /// Adds a change, which replaces an earlier one of this key.
     pub(super) fn insert(&mut self, key: &[u8], change: Option<Bytes>) {
         self.size.add(key, &change);
-        if let Some(replaced) = self.recent.insert(Key::from_slice(key), change) {
+        if let Some(replaced) = self.recent.insert(Key::from(key), change) {
             self.size.subtract(key, &replaced);
         }
     }
@@ -108,7 +108,7 @@ impl Buffer {
         }
         let bytes_before = self.size.bytes;
         let changes = batch.into_iter().inspect(|(key, change)| self.size.add(key, change));
-        let array = SortedArray::of(changes.map(|(key, change)| (Key::from_slice(&key), change)).collect());
+        let array = SortedArray::of(changes.map(|(key, change)| (Key::from(&key[..]), change)).collect());
         allocated_bytes += self.size.bytes - bytes_before;
         allocated_bytes += self.push(array);
         if let Some(first) = self.first_to_merge() {

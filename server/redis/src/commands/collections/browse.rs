@@ -8,7 +8,7 @@ use drey_core::executor::internal::TaskView;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, check_count};
 use rand::rngs::SmallRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 use super::arguments::negatable;
 use super::{Answer, Open, open, strings};

@@ -262,7 +262,10 @@ fn add(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 
 fn trim(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     let mut rest = &arguments[1..];
-    let options = Some(Options::parse(&mut rest, false)?).filter(|_| rest.is_empty()).ok_or(Refusal::SYNTAX)?;
+    let options = Options::parse(&mut rest, false)?;
+    if !rest.is_empty() {
+        return Err(Refusal::SYNTAX.into());
+    }
     options.check()?;
     options.trim(&mut open(view, &arguments[0], Kind::Stream)?, view).map(number)
 }

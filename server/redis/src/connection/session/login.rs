@@ -143,7 +143,7 @@ impl Session {
             return;
         }
         let shared = NodeState::of(call.backend());
-        let place = shared.guests.fetch_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1));
+        let place = shared.guests.try_update(Relaxed, Relaxed, |count| (count < max).then_some(count + 1));
         if place.is_ok() {
             self.guest = Some(Guest(shared));
             call.caller().set_guest(true);
