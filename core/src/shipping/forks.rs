@@ -107,8 +107,13 @@ impl Origin {
 
     /// Returns whether the parent has ended where this fork began.
     fn succeeds(&self, parent: &Manifest) -> bool {
-        // A group can find a divergence while its cluster's own manifest is under way.
-        let late = u64::from(self.cause == ForkCause::Diverged);
+        let late = u64::from(match self.cause {
+            // A group can find a divergence while its cluster's own manifest is under way.
+            ForkCause::Diverged => true,
+            // The last manifest of a lost leader can arrive after the recovery.
+            ForkCause::Recovered => parent.written_ms < self.began_ms,
+            _ => false,
+        });
         self.cause != ForkCause::SecondWriter
             && parent.term <= self.parent_term
             && parent.sequence <= self.parent_sequence.saturating_add(late)

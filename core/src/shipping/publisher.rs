@@ -211,6 +211,8 @@ impl Publisher {
     fn tolerate(&mut self, writer: &Writer<'_>, found: &Manifest) -> Result<(), ObjectError> {
         let is_late = found.term <= writer.term
             && Some(found.sequence) <= self.late_sequence_max
+            // A former leader names an entry that it has applied, so this one has it, too.
+            && !matches!(writer.leader.tail(Some(found.position), 0), Some(Tail::Diverged(_)))
             && self.late_terms.insert(found.term);
         match is_late || ExtraMutation::SecondWriterIgnored.is_on() {
             true => Ok(()),

@@ -6,6 +6,7 @@ use super::*;
 struct Cluster {
     term: u64,
     past: Vec<u64>,
+    epoch: u64,
     now_ms: u64,
     is_copy: bool,
     destination: Destination,
@@ -19,7 +20,7 @@ impl Leader for Cluster {
     }
 
     fn epoch(&self) -> u64 {
-        0
+        self.epoch
     }
 
     fn confirm(&self) -> Option<()> {
@@ -44,6 +45,7 @@ impl Cluster {
         Cluster {
             term,
             past: past.to_vec(),
+            epoch: 0,
             now_ms: 0,
             is_copy,
             destination,
@@ -162,4 +164,17 @@ fn only_the_manifest_after_a_leaders_first_look_can_be_a_late_one() {
     original.term = 5;
     run(root, 15..20, &mut [&mut original]);
     assert_eq!([image.destination.fork, original.destination.fork], [0, 1]);
+}
+
+#[test]
+fn a_recovery_succeeds_a_manifest_that_was_under_way_but_no_later_one() {
+    for (written_at, obvious) in [(5, Some(1)), (7, None)] {
+        let root = &Names::default();
+        let mut lost = Cluster::start(1, &[], false);
+        run(root, 1..5, &mut [&mut lost]);
+        let mut recovered = Cluster { epoch: 1, ..Cluster::start(2, &[1], false) };
+        run(root, 6..9, &mut [&mut recovered]);
+        run(root, written_at..written_at + 1, &mut [&mut lost]);
+        assert_eq!(Forks::read(root).unwrap().obvious(), obvious);
+    }
 }
