@@ -205,7 +205,8 @@ impl Replica {
             is_quorum: &|members| raft.is_quorum(members),
         };
         self.reachability.tick(&view, timing);
-        if self.raft.is_leader() && self.reachability.is_lost() {
+        // A late tick and the next one can both pass before the replies to the first one's heartbeats arrive.
+        if self.reachability.leads_alone() && self.reachability.is_lost() {
             // Raft would notice it up to an election timeout later. Callers would wait as long.
             self.raft.step_down();
         }
