@@ -191,6 +191,7 @@ fn run_phases(world: &mut World, plan: &Plan, recovery_ms: &mut u64) -> Result<(
     add_probes(world, &stay_down);
     finish_tasks(world, "progress after healing", RECOVERY_MS_MAX)?;
     *recovery_ms = world.now_ms() - healed_ms;
+    await_late_removal(world)?;
     world.clients.borrow_mut().add_ttl_probes();
     let serving: Vec<usize> = world.member_hosts().into_iter().filter(|host| !stay_down.contains(host)).collect();
     world.clients.borrow_mut().add_reachability_reads(&serving);
@@ -244,6 +245,14 @@ fn nodes_that_stay_down(plan: &Plan) -> Vec<usize> {
     Rng::stream(plan.seed, "minority", 0).shuffle(&mut nodes);
     nodes.truncate((plan.nodes - 1) / 2);
     nodes
+}
+
+/// Finishes the removal of a member, if its request was still under way when the members had settled.
+fn await_late_removal(world: &mut World) -> Result<(), Violation> {
+    let is_leaving = |world: &World| world.latest_members().is_some_and(|it| it.iter().any(|it| it.leaving.is_some()));
+    let until_ms = world.now_ms() + MEMBERS_MS_MAX;
+    world.run_until(|world| !is_leaving(world) || world.now_ms() >= until_ms)?;
+    await_membership(world)
 }
 
 /// Runs until every group has finished all membership changes.

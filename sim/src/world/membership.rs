@@ -372,13 +372,17 @@ impl World {
         }
     }
 
-    /// A running voter stays until its successor has the data. If that one has lost its disk, only its
-    /// removal ends the wait.
+    /// A running voter stays until its successor has the data, and has said so. If that one has lost its
+    /// disk, only its removal ends the wait.
     fn may_wait_for_lost_learner(&self, id: NodeId) -> bool {
         let clients = self.clients.borrow();
         let member = |id| clients.members.as_ref()?.get(id);
+        let is_awaited = |lost| {
+            self.nodes.iter().any(|node| node.borrow().process.as_ref().is_some_and(|it| it.removal_waits_for(lost)))
+        };
+        let lost = self.operator.lost.and_then(|(_, lost)| member(lost));
         member(id).is_some_and(|member| member.leaving.is_some())
-            && self.operator.lost.and_then(|(_, lost)| member(lost)).is_some_and(|lost| lost.vote == Vote::Waits)
+            && lost.is_some_and(|lost| lost.vote == Vote::Waits || (!self.has_faults.get() && is_awaited(lost.id)))
     }
 
     /// Repeats the join request of a node that has left, as if it had been delayed in the network.

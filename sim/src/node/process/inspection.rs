@@ -140,6 +140,11 @@ impl Process {
         self.shards[self.shard_of(group)].shard.reports().iter().any(|it| it.group == group && it.is_chosen_leader)
     }
 
+    /// Returns whether a group that this node leads waits for a member before it removes a voter.
+    pub(crate) fn removal_waits_for(&self, member: NodeId) -> bool {
+        self.shards.iter().flat_map(|it| it.shard.reports()).any(|it| it.removal_waits_for.contains(&member))
+    }
+
     /// Returns the current term of a group.
     pub fn term(&self, group: GroupId) -> Option<u64> {
         Some(self.shards[self.shard_of(group)].shard.group_status(group)?.term.0)
