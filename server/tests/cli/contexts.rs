@@ -1,7 +1,7 @@
 //! Tests `drey context`.
 
 use crate::support::command_line::Home;
-use crate::support::fake::Cluster;
+use crate::support::fake::{Cluster, Fault};
 
 #[test]
 fn commands_reach_the_cluster_of_their_context() {
@@ -22,6 +22,10 @@ fn commands_reach_the_cluster_of_their_context() {
     std::fs::remove_file(home.path("token")).unwrap();
     assert!(home.drey("get k").err.contains("cannot use the token"));
     home.drey(&format!("set k w --server {}", other.servers())).done();
+    other.nodes[0].fail_next(Fault::Refuse(tonic::Code::Unauthenticated, "unauthenticated"));
+    let refused = home.drey(&format!("get k --server {}", other.servers()));
+    assert!(refused.err.contains("the current context one has other addresses"), "{}", refused.err);
+    assert!(refused.err.contains("--context one"), "{}", refused.err);
     let left = home.drey("context delete one").done().json();
     assert_eq!((&left["name"], &left["current"]), (&"other".into(), &false.into()));
 }

@@ -53,7 +53,9 @@ fn stopped_with(engine: &str) -> (Cluster, PathBuf) {
     let data = cluster.data_dir(0);
     let running = drey(&data, "check");
     assert_eq!(running.status.code(), Some(5));
-    assert!(text(&running.stderr).contains("in use by process"), "{}", text(&running.stderr));
+    for words in ["in use by process", "drey cluster --check"] {
+        assert!(text(&running.stderr).contains(words), "{}", text(&running.stderr));
+    }
     cluster.kill(0);
     (cluster, data)
 }

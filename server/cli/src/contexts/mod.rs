@@ -16,6 +16,7 @@ use clap::{Arg, ArgMatches};
 
 use crate::config::variables;
 use crate::options::address;
+use crate::output::note::Note;
 use crate::output::shell_word;
 use crate::{CommonArgs, Failure, SERVER_DEFAULT, habits};
 use saved::{Connection, Saved};
@@ -137,13 +138,25 @@ pub(crate) fn applied_name() -> Option<&'static str> {
     APPLIED.get()?.name.as_deref()
 }
 
+/// Returns the name of the current context, if it does not apply because the command has other addresses.
+fn passed_over_name() -> Option<String> {
+    APPLIED.get().is_none().then(|| Saved::read().ok()?.current).flatten()
+}
+
+/// Explains why a command lacks the credentials of the current context.
+pub(crate) fn unused_credentials() -> Option<Note> {
+    let name = passed_over_name()?;
+    let note = Note::new(format!("the current context {name} has other addresses, so its options were not used"));
+    Some(note.suggest(format!("the same command with --context {name}, if this node belongs to that cluster")))
+}
+
 /// Returns the options that another command needs to reach the same cluster, each after a space.
 pub(crate) fn connection_options(common: &CommonArgs, servers: &[String]) -> String {
     let applied = APPLIED.get();
     let variable = |option| env::var(variables::name(option)).ok().filter(|it| !it.is_empty() && !replaces_variables());
     let saved_servers = applied.map(|applied| applied.connection.server.join(",")).filter(|list| !list.is_empty());
     // A current context that was passed over would apply without `--server`.
-    let is_passed_over = applied.is_none() && Saved::read().is_ok_and(|saved| saved.current.is_some());
+    let is_passed_over = passed_over_name().is_some();
     let implied = variable("server")
         .or(saved_servers)
         .or((!is_passed_over).then(|| SERVER_DEFAULT.to_owned()))

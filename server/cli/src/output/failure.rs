@@ -149,6 +149,13 @@ impl Failure {
         if error.code == Code::Unauthenticated || matches!(cause, Some(Cause::NeedsTls | Cause::NeedsCertificate)) {
             failure = failure.with(variables::unread_credentials());
         }
+        let lacks_files = matches!(
+            cause,
+            Some(Cause::NeedsTls | Cause::NeedsCertificate | Cause::NeedsSecret | Cause::UnknownAuthority)
+        );
+        if error.code == Code::Unauthenticated || lacks_files {
+            failure = failure.with(crate::contexts::unused_credentials());
+        }
         match crate::contexts::applied_name().filter(|_| error.code == Code::Unreachable) {
             Some(name) => failure.or(format!("drey context ls, since the options are those of the context {name}")),
             None => failure,
