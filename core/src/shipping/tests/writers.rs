@@ -178,3 +178,20 @@ fn a_recovery_succeeds_a_manifest_that_was_under_way_but_no_later_one() {
         assert_eq!(Forks::read(root).unwrap().obvious(), obvious);
     }
 }
+
+#[test]
+fn a_late_manifest_names_an_entry_that_the_new_leader_has() {
+    for (past, fork) in [(&[1, 2][..], 0), (&[1], 1)] {
+        let root = &Names::default();
+        run(root, 1..5, &mut [&mut Cluster::start(1, &[], false)]);
+        let (mut earlier, mut leader) = (Cluster::start(2, &[1], false), Cluster::start(3, past, false));
+        run(root, 5..6, &mut [&mut earlier]);
+        let mut second = 6;
+        while earlier.published.is_none() {
+            run(root, second..second + 1, &mut [&mut earlier, &mut leader]);
+            second += 1;
+        }
+        run(root, second..second + 20, &mut [&mut leader]);
+        assert_eq!(leader.destination.fork, fork, "with the entries of the terms {past:?}");
+    }
+}
