@@ -12,6 +12,14 @@ from resp import Connection
 from valkey_comparison import start_cluster
 
 
+def has_ended(connection):
+    try:
+        connection.call("GET", "app:1")
+    except ConnectionError:
+        return True
+    return False
+
+
 def script(cleanup, directory):
     nodes, (port,) = start_cluster(cleanup, directory), free_ports(1)
     Connection(nodes[0]).pipeline([["SET", "app:1", "own"], ["ACL", "SETUSER", "default", ">first"]])
@@ -39,7 +47,8 @@ def script(cleanup, directory):
         replies = [text[:6] for _, text in user.pipeline([login, ["GET", "app:1"], ["GET", "x"], ["DEL", "app:1"]])]
         check(replies == [b"OK", b"own", b"NOPERM", b"NOPERM"], f"Vault issues credentials {when}")
         vault("sys/leases/revoke", {"lease_id": issued["lease_id"], "sync": True})
-        check(user.call("GET", "app:1")[0] == Connection(nodes[2]).call(*login)[0] == "-", "Vault revokes them")
+        check(has_ended(user), "their connection ends when Vault revokes them, as in Redis")
+        check(Connection(nodes[2]).call(*login)[0] == "-", "they no longer log in")
         vault("database/rotate-root/drey", {})
     check(Connection(nodes[2]).call("AUTH", "first")[0] == "-", "the first password has ended")
 
