@@ -4,6 +4,7 @@ use std::fmt;
 
 use serde::de::{self, Deserialize, Deserializer, MapAccess, Visitor};
 use serde_json::value::RawValue;
+use unicode_properties::{GeneralCategoryGroup as Group, UnicodeGeneralCategory};
 
 /// No object of the API has nearly so many fields.
 const FIELDS_MAX: usize = 64;
@@ -46,8 +47,7 @@ pub(crate) fn parse_duration_ns(text: &str) -> Option<i64> {
 pub(crate) fn quote(text: &str) -> String {
     let mut quoted = String::from('"');
     for letter in text.chars() {
-        // Rust escapes the same characters, and a combining mark only at the start of a text.
-        let is_printable = || format!(" {letter}").escape_debug().count() == 2;
+        let is_printable = || !matches!(letter.general_category_group(), Group::Separator | Group::Other);
         match u32::from(letter) {
             code @ 7..=13 => quoted.extend(['\\', char::from(b"abtnvfr"[code as usize - 7])]),
             _ if matches!(letter, '"' | '\\') => quoted.extend(['\\', letter]),

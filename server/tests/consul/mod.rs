@@ -71,6 +71,14 @@ fn no_unserved_call_looks_like_an_empty_result() {
 }
 
 #[test]
+fn an_error_quotes_a_key_as_go_does() {
+    let site = Site::start();
+    let body = serde_json::json!([{ "KV": { "Verb": "get", "Key": "e\u{301}\u{fe0f} \u{a0}\u{200b}\t" } }]);
+    let reply = site.call("PUT /v1/txn", &body.to_string()).json(409);
+    assert_eq!(reply["Errors"][0]["What"], "key \"e\u{301}\u{fe0f} \\u00a0\\u200b\\t\" doesn't exist");
+}
+
+#[test]
 fn a_lock_outlasts_the_puts_of_other_protocols_and_its_delay_a_restart() {
     let mut site = Site::start();
     let [first, second] = [(); 2].map(|()| site.session(r#"{"LockDelay": "60s"}"#));
