@@ -75,6 +75,38 @@ impl Sample {
 impl Inventory {
     /// Plans a restore to a time. The outer error is one of the store.
     pub fn locate(&self, objects: &dyn Objects, time_ms: u64) -> Result<Result<Located, Unreachable>, ObjectError> {
+        let mut located = self.locate_in_timelines(objects, time_ms)?;
+        if let Ok(Located { plan, step: step @ None, .. }) = &mut located
+            && let Some(id) = timeline_of(plan)
+        {
+            *step = self.step_since(objects, id)?;
+        }
+        Ok(located)
+    }
+
+    /// Returns the step between the end of a timeline and the end of the backup. The clocks can have been wrong for
+    /// all of a timeline, and set in the gap behind it.
+    fn step_since(&self, objects: &dyn Objects, id: u64) -> Result<Option<ClockStep>, ObjectError> {
+        let has_base = |id: &u64| self.timelines[id].complete_bases().next().is_some();
+        let newest = self.timelines.keys().copied().rfind(has_base);
+        let Some(newest) = newest.filter(|newest| *newest != id && !ExtraMutation::ClockStepsIgnored.is_on()) else {
+            return Ok(None);
+        };
+        let last_stamp = |id: u64| -> Result<Option<Stamp>, ObjectError> {
+            let Some(base) = self.timelines[&id].complete_bases().next() else { return Ok(None) };
+            Ok(self.sample(objects, id, base, u64::MAX)?.last().map(|sample| sample.stamp))
+        };
+        let (Some(then), Some(now)) = (last_stamp(id)?, last_stamp(newest)?) else { return Ok(None) };
+        let by_ms = now.walls_ahead_ms.saturating_sub(then.walls_ahead_ms);
+        let elapsed_ms = now.clock_ms.saturating_sub(then.clock_ms).cast_signed();
+        Ok(is_step(by_ms, elapsed_ms).then(|| ClockStep { after_ms: wall_time_ms(then), by_ms }))
+    }
+
+    fn locate_in_timelines(
+        &self,
+        objects: &dyn Objects,
+        time_ms: u64,
+    ) -> Result<Result<Located, Unreachable>, ObjectError> {
         let begun = self.timelines.iter().rev().find_map(|(&id, timeline)| {
             let base = timeline.complete_bases().next()?;
             let is_before = |it: &SegmentName| {
@@ -86,8 +118,8 @@ impl Inventory {
         });
         let by_names = self.plan_at(time_ms);
         // An earlier timeline seems to reach the time if its last stamp is ahead.
-        let planned = by_names.as_ref().ok().and_then(|plan| ObjectName::parse(plan.objects.first()?));
-        for id in begun.into_iter().chain(planned.map(|name| name.timeline).filter(|id| Some(*id) != begun)) {
+        let planned = by_names.as_ref().ok().and_then(timeline_of);
+        for id in begun.into_iter().chain(planned.filter(|id| Some(*id) != begun)) {
             let Some(first) = self.timelines[&id].complete_bases().next() else { continue };
             if let Some(located) = self.locate_among(self.sample(objects, id, first, time_ms)?, id, time_ms) {
                 return Ok(located);
@@ -159,6 +191,10 @@ impl Inventory {
         }
         Ok(with_steps(&stamps).collect())
     }
+}
+
+fn timeline_of(plan: &Plan) -> Option<u64> {
+    Some(ObjectName::parse(plan.objects.first()?)?.timeline)
 }
 
 fn with_steps(stamps: &SortedMap<LogIndex, Stamp>) -> impl Iterator<Item = Sample> {

@@ -210,7 +210,8 @@ impl Backups {
                 && at.time_ms.max(**applied_ms) + CLOCK_STEP_MS_MIN < time_ms
         });
         ensure(skipped.is_none(), NOT_CUT_SHORT, || {
-            format!("at {time_ms}: {skipped:?} is not in {found:?}, by {until:?} of {plan:?}")
+            let spans = self.inventory(present, group).spans();
+            format!("at {time_ms}: {skipped:?} is not in {found:?}, by {until:?} of {plan:?}, with {spans:?}")
         })
     }
 

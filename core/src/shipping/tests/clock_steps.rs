@@ -5,16 +5,14 @@ use super::*;
 const START_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 
-/// Writes one entry a second, with these errors of the wall clock. Returns the number of entries that a restore to
-/// the middle of each second has, and whether it warns.
-fn restores(errors_ms: &[i64], per_segment: usize) -> Vec<(u64, bool)> {
-    let objects = Names::default();
+/// Writes a base, and then one entry a second with these errors of the wall clock. Entry 2 is written at the start.
+fn write_timeline(objects: &Names, timeline: u64, base_index: u64, errors_ms: &[i64], per_segment: usize) -> Tip {
     let store = MemoryStore::new();
     let mut machine = Machine::load(&store, FOLDER.group, 1).unwrap();
-    machine.bootstrap((LogIndex(1), Term(1)), Bytes::new(), &[]);
+    machine.bootstrap((LogIndex(base_index), Term(1)), Bytes::new(), &[]);
     let (first, _) = (StorageWorker::new(store, [machine], 0).base(FOLDER.group).unwrap().next_part)(1 << 20).unwrap();
-    objects.put(&base(1, 1), first).unwrap();
-    let mut tip = Tip { timeline: 1, position: at(1) };
+    objects.put(&base(timeline, base_index), first).unwrap();
+    let mut tip = Tip { timeline, position: at(base_index) };
     for errors_ms in errors_ms.chunks(per_segment) {
         let after = tip;
         let entry = |&walls_ahead_ms: &i64| {
@@ -25,8 +23,15 @@ fn restores(errors_ms: &[i64], per_segment: usize) -> Vec<(u64, bool)> {
             Committed { index, term: Term(1), commands, wants_replies: false, configuration: None }
         };
         let entries = errors_ms.iter().map(entry).collect();
-        Segment::new(FOLDER, after, tip.position, entries).put(&objects).unwrap();
+        Segment::new(FOLDER, after, tip.position, entries).put(objects).unwrap();
     }
+    tip
+}
+
+/// Returns the number of entries that a restore to the middle of each second has, and whether it warns.
+fn restores(errors_ms: &[i64], per_segment: usize) -> Vec<(u64, bool)> {
+    let objects = Names::default();
+    let tip = write_timeline(&objects, 1, 1, errors_ms, per_segment);
     let inventory = Inventory::list(&objects, FOLDER, vec![Reach { tip, until_ms: START_MS + 60_000 }]).unwrap();
     let restore = |second: u64| {
         let Located { plan, until, step } =
@@ -53,6 +58,18 @@ fn only_an_uncertain_moment_gets_a_warning() {
     assert_eq!(restores(&[0, 50, 0], 1), [(1, false), (2, false), (3, false)]);
     assert_eq!(restores(&[0, HOUR_MS, 0], 1), [(1, false), (2, true), (3, false)]);
     assert_eq!(restores(&[0, HOUR_MS, HOUR_MS], 1), [(1, true), (2, true), (3, true)]);
+}
+
+#[test]
+fn a_step_in_the_gap_behind_a_timeline_gets_a_warning() {
+    for (later_error_ms, by_ms) in [(0, None), (-30_000, Some(-30_000))] {
+        let objects = Names::default();
+        write_timeline(&objects, 1, 1, &[0; 3], 1);
+        write_timeline(&objects, START_MS + 70_000, 101, &[later_error_ms; 3], 1);
+        let inventory = Inventory::list(&objects, FOLDER, Vec::new()).unwrap();
+        let located = inventory.locate(&objects, START_MS + 1_500).unwrap().unwrap();
+        assert_eq!(located.step.map(|step| step.by_ms), by_ms);
+    }
 }
 
 /// Its clock shows 50 s, and it has far more entries than this one.
