@@ -139,12 +139,10 @@ fn check_files(common: &CommonArgs, args: &CheckArgs) -> Result<(), Failure> {
         whole: bool,
         found: &'a str,
     }
-    let files = args
-        .files
-        .open("check")
-        .map_err(|failure| failure.or("drey cluster --check, for the health of running nodes"))?;
+    let for_health = "drey cluster --check, for the health of running nodes";
+    let files = args.files.open("check").map_err(|failure| failure.or(for_health))?;
     let spinner = Spinner::new("reading all files and verifying their checksums");
-    let findings = files.check().map_err(|error| failure("cannot check the files", &error, ""))?;
+    let findings = files.check().map_err(|error| failure("cannot check the files", &error, for_health))?;
     drop(spinner);
     let mut output = Output::stdout(common.output);
     for finding in &findings {
