@@ -39,7 +39,7 @@ mutations! {
     TruncatedBeforeDurable = 14, "the log is truncated although the store was not persisted";
     MidLogDamageCut = 17, "damage in the middle of the log is cut off like a torn tail";
     HangingDiskLeads = 19, "a leader with a hanging disk keeps its leadership";
-    ExpiryByOwnClock = 20, "a node whose wall clock is behind uses it to decide what a read finds expired";
+    ExpiryByOwnClock = 20, "a read uses the node's own wall clock to decide what has expired";
     SessionsNotInSnapshot = 24, "snapshots lack the sessions";
     EvictedSessionTakenForNew = 27, "a write of an expired session is applied as if it had no session";
     NoLeaderForProposed = 32, "a write that was proposed gets `no_leader` when its leader steps down";

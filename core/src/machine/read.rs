@@ -267,8 +267,7 @@ impl Catalog {
         let store_key = data.key(key.as_bytes());
         let Some(bytes) = reader.get(&store_key)? else { return Ok(None) };
         let StoredRecord { header, value } = StoredRecord::decode(&store_key, bytes)?;
-        let hidden_ms = self.hidden_ms(bucket);
-        let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { hidden_ms.min(clock_ms) } else { hidden_ms };
+        let expiry_clock_ms = if is_on(Mutation::ExpiryByOwnClock) { clock_ms } else { self.hidden_ms(bucket) };
         if !header.lives_at(expiry_clock_ms) {
             return Ok(None);
         }

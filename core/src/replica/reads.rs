@@ -77,7 +77,7 @@ impl Replica {
         let reads = reads.into_iter().map(|(id, op)| (Ticket(id.0), op)).collect();
         let (now_ms, mut clock_ms) = (turn.now.mono_ms, self.clock.estimate_ms(turn.now));
         if is_on(Mutation::ExpiryByOwnClock) {
-            clock_ms = clock_ms.min(turn.now.wall_ms);
+            clock_ms = turn.now.wall_ms;
         }
         turn.out.push(Output::Storage(StorageJob::Read { group: self.group, reads, now_ms, clock_ms }));
     }
