@@ -113,7 +113,8 @@ pub(super) fn stalled_watch(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         Stall::NoLinkToLeader => client.world.block_messages(leader, follower, true),
     }
     client.host = leader;
-    let written = client.apply([put("key", "value")]);
+    // The follower may have become the leader meanwhile. Its reply then comes only after the stall.
+    let write = client.send([client.batch([put("key", "value")])]);
     client.world.run_until(|world| world.now_ms() + INTERVAL_MS >= until_ms)?;
     client.host = follower;
     let later = client.send_within(watch, length_ms);
@@ -125,7 +126,7 @@ pub(super) fn stalled_watch(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         Stall::HangingLog | Stall::HangingStore => {}
     }
     client.world.run_for(STALE_REPORT_MS)?;
-    written?;
+    all_served(&client.receive(&write)?)?;
     for answer in answers {
         match answer {
             Some(Err(Error::NotReady(_) | Error::NoLeader)) => {}
