@@ -84,8 +84,10 @@ impl Inventory {
         Ok(located)
     }
 
-    /// Returns the step between the end of a timeline and the end of the backup. The clocks can have been wrong for
-    /// all of a timeline, and set in the gap behind it.
+    /// Returns the step of the wall clocks between the end of timeline `id` and the end of the newest timeline.
+    ///
+    /// The samples of one timeline show no step if the clocks were wrong for all of it, and were corrected while
+    /// nothing was backed up. That timeline then seems to cover times whose writes it lacks.
     fn step_since(&self, objects: &dyn Objects, id: u64) -> Result<Option<ClockStep>, ObjectError> {
         let has_base = |id: &u64| self.timelines[id].complete_bases().next().is_some();
         let newest = self.timelines.keys().copied().rfind(has_base);

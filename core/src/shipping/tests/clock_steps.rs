@@ -5,7 +5,8 @@ use super::*;
 const START_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;
 
-/// Writes a base, and then one entry a second with these errors of the wall clock. Entry 2 is written at the start.
+/// Writes a timeline: a base, and one entry for each error of the wall clock in `errors_ms`. By the group's clock,
+/// the entry with index 2 is written at `START_MS`, and each further index a second later.
 fn write_timeline(objects: &Names, timeline: u64, base_index: u64, errors_ms: &[i64], per_segment: usize) -> Tip {
     let store = MemoryStore::new();
     let mut machine = Machine::load(&store, FOLDER.group, 1).unwrap();

@@ -184,10 +184,12 @@ fn a_late_manifest_names_an_entry_that_the_new_leader_has() {
     for (past, fork) in [(&[1, 2][..], 0), (&[1], 1)] {
         let root = &Names::default();
         run(root, 1..5, &mut [&mut Cluster::start(1, &[], false)]);
-        let (mut earlier, mut leader) = (Cluster::start(2, &[1], false), Cluster::start(3, past, false));
+        let mut earlier = Cluster::start(2, &[1], false);
+        let mut leader = Cluster::start(3, past, false);
         run(root, 5..6, &mut [&mut earlier]);
         let mut second = 6;
         while earlier.published.is_none() {
+            assert!(second < 600, "the earlier leader publishes no manifest");
             run(root, second..second + 1, &mut [&mut earlier, &mut leader]);
             second += 1;
         }
