@@ -41,7 +41,7 @@ kinds! {
     SkipVersions = Write::SkipVersions { .. } => [Importing],
     SetHistory = Write::SetHistory { .. } => [NoBucket, Importing, HistoryWithCollections, HistoryHasLeases],
     Compact = Write::Compact { .. } => [NoBucket, Importing, NoHistory, Compacted, FutureVersion, Restoring],
-    Replay = Write::Replay { .. } => [NoBucket, Importing, BadReplay],
+    Replay = Write::Replay { .. } => [NoBucket, Importing, NoHistory, BadReplay],
     CreateKeyspace = Write::Keyspace(KeyspaceWrite::Create { .. } | KeyspaceWrite::CreateYielding { .. }) => [
         Importing, NoHistory, HistoryWithCollections
     ],
@@ -87,8 +87,6 @@ const OF_ANY_WRITE: [Why; 5] =
 /// The refusals that are not counted. A leader makes some before it proposes a write, and the others need the real
 /// limits on sizes and counts. Unit tests reach those, and the simulator's drills reach some of them.
 const UNCOUNTED: [Why; 5] = [Why::Invalid, Why::OtherGroup, Why::DefaultBucket, Why::TooLarge, Why::TooMany];
-/// The refusals that are too rare to be counted. A step of a replay seldom meets a bucket without a history.
-const RARE: [(&str, Why); 1] = [("Replay", Why::NoHistory)];
 
 fn name_of(kind: &str, outcome: Outcome) -> String {
     match outcome {
@@ -122,7 +120,7 @@ fn row_of(write: &Write, outcome: Outcome) -> Result<Option<&'static str>, Strin
         Outcome::Repeated => Ok(Some(ANY_WRITE)),
         Outcome::Refused(why) if refusals.contains(&why) => Ok(Some(kind)),
         Outcome::Refused(why) if OF_ANY_WRITE.contains(&why) => Ok(Some(ANY_WRITE)),
-        Outcome::Refused(why) if UNCOUNTED.contains(&why) || RARE.contains(&(kind, why)) => Ok(None),
+        Outcome::Refused(why) if UNCOUNTED.contains(&why) => Ok(None),
         Outcome::Refused(_) => Err(format!("the table of outcomes lacks `{}`", name_of(kind, outcome))),
     }
 }

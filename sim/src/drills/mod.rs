@@ -44,7 +44,7 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::world::World;
 use client::{DrillClient, Stop};
-use rare_operations::{access, large_operations, rare_operations};
+use rare_operations::{access, large_operations, rare_operations, rare_refusals};
 
 /// The memory for recent changes in drills with real sizes.
 const CHANGES_BYTES_MAX: usize = 16 << 20;
@@ -257,7 +257,8 @@ impl Drill {
             Drill::LaggingFollower => {
                 lagging_follower::lagging_follower(client)?;
                 rare_operations(client)?;
-                stalls::stalled_watch(client)
+                stalls::stalled_watch(client)?;
+                rare_refusals(client)
             }
         }
     }

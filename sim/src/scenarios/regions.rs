@@ -102,10 +102,14 @@ fn primary(world: &World) -> String {
     members(world).regions().primary.clone().unwrap_or_default()
 }
 
-fn request(world: &mut World, host: usize, change: RegionChange) {
+/// Returns the operation that asks the system group for a change of the regions.
+pub(crate) fn region_request(change: RegionChange) -> Operation {
     let write = internal::Write::ChangeRegions(Box::new(change)).into();
-    let operation = Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write });
-    world.clients.borrow_mut().add_task(Task::Tell(host, operation, REQUEST_DEADLINE_MS));
+    Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write })
+}
+
+fn request(world: &mut World, host: usize, change: RegionChange) {
+    world.clients.borrow_mut().add_task(Task::Tell(host, region_request(change), REQUEST_DEADLINE_MS));
 }
 
 /// Requests a change again and again, until the members show it.

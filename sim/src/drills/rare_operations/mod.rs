@@ -9,6 +9,9 @@ mod histories;
 mod keyspaces;
 mod logged_operations;
 mod quotas;
+mod refusals;
+
+pub(super) use refusals::rare_refusals;
 
 use super::cached_replies;
 use super::client::{DrillClient, Stop};
