@@ -1,7 +1,8 @@
 """Sends the same random calls to a real Consul and to drey, and then moves the keys there and back.
 
 Status codes and bodies must be equal, except for the ids of sessions and the texts of 400 and 500. Indexes must have
-the same order, and headers the same spelling. docs/consul.md lists the other differences, which no call here reaches.
+the same order, and headers the same spelling. docs/consul.md and its design page list the other differences, which no
+call here reaches.
 
 usage: consul_comparison.py [SEED]
 """
