@@ -13,6 +13,9 @@ use crate::types::{LogIndex, Version};
 
 /// About what an unapplied entry takes beside its commands: in Raft's log, in its frame and in its storage job.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
+/// The groups of a shard take turns at the store between two jobs. The size of an entry does not tell how long it
+/// takes to apply, so a replica that catches up must not put its whole backlog into one job.
+const ENTRIES_PER_JOB_MAX: usize = 8;
 
 /// How far the store is with the committed entries.
 pub(super) struct StoreProgress {
@@ -76,20 +79,22 @@ impl StoreProgress {
 impl Replica {
     /// Passes the committed entries of this turn on to the store.
     pub(super) fn apply(&mut self, turn: &mut Turn) {
-        let mut entries = std::mem::take(&mut self.store.to_apply);
-        let mut part = self.scrub.take_part_due_among(&entries);
-        // A scrub and a snapshot read the state as of one entry, so they begin between two jobs.
-        while !entries.is_empty() {
+        let mut part = self.scrub.take_part_due_among(&self.store.to_apply);
+        let mut left = VecDeque::from(std::mem::take(&mut self.store.to_apply));
+        while !left.is_empty() {
+            // A scrub and a snapshot read the state as of one entry, so they begin between two jobs.
             let stop = part.iter().map(|part| part.index).chain(self.next_awaited_view()).min();
-            let count = stop.map_or(entries.len(), |stop| entries.partition_point(|entry| entry.index <= stop).max(1));
-            let handed = entries[count - 1].index;
-            let rest = entries.split_off(count);
+            let until_stop = stop.map_or(left.len(), |stop| left.partition_point(|entry| entry.index <= stop));
+            let count = until_stop.clamp(1, ENTRIES_PER_JOB_MAX);
+            let handed = left[count - 1].index;
+            // Most turns have only one job, which then needs no allocation.
+            let entries =
+                if count == left.len() { std::mem::take(&mut left).into() } else { left.drain(..count).collect() };
             turn.out.push(Output::Storage(StorageJob::Apply { group: self.group, entries }));
             if let Some(part) = part.take_if(|part| part.index == handed) {
                 self.read_scrubbed_part(part, turn);
             }
             self.open_awaited_views(handed, turn);
-            entries = rest;
         }
     }
 

@@ -9,14 +9,15 @@ use std::ops::Range;
 use crate::copies::ChunkStart;
 use crate::machine::entry::{is_long, is_piece};
 use crate::mutation::ExtraMutation;
-use crate::sorted::SortedMap;
+use crate::sorted::{IndirectSort, SortedMap};
 use crate::storage_jobs::Preparation;
 use crate::storage_jobs::job::StorageJob;
 use crate::types::{GroupId, Ticket};
 
 /// The estimated time of all jobs in a turn up to which the shard does them. A handover wakes two threads.
 const INLINE_US_MAX: usize = 300;
-/// A job that takes so long counts against its group. Sorting after each job would cost more than it saves.
+/// A job that takes so long counts against its group, and so do several of its jobs in a row. Sorting after each job
+/// would cost more than it saves.
 const SLOW_JOB_MS_MIN: u64 = 10;
 /// A group's slow jobs are forgotten when it has had none for so long. So others go first for no longer.
 const REMEMBERED_FOR_MS: u64 = 1_000;
@@ -47,6 +48,8 @@ pub struct StorageSchedule {
     blocked_groups: BTreeSet<GroupId>,
     /// The time that the slow jobs of each group have taken lately, and the end of the last one.
     taken_ms: SortedMap<GroupId, (u64, u64)>,
+    /// The group of the last job, and the time of its jobs in a row that has not counted against it yet.
+    in_a_row_ms: (Option<GroupId>, u64),
 }
 
 impl StorageSchedule {
@@ -86,10 +89,12 @@ impl StorageSchedule {
         None
     }
 
-    /// Notes when a request of a group ran. Returns whether it was slow.
+    /// Notes when a request of a group ran. Returns whether it was slow, alone or with the group's jobs just before it.
     pub fn end(&mut self, group: Option<GroupId>, ran_ms: Range<u64>) -> bool {
-        let took_ms = ran_ms.end - ran_ms.start;
+        let earlier_ms = if self.in_a_row_ms.0 == group { self.in_a_row_ms.1 } else { 0 };
+        let took_ms = earlier_ms + (ran_ms.end - ran_ms.start);
         let is_slow = took_ms >= SLOW_JOB_MS_MIN;
+        self.in_a_row_ms = (group, if is_slow { 0 } else { took_ms });
         if self.long.take_if(|long| Some(*long) == group).is_some() || is_slow {
             self.blocked = 0;
             self.blocked_groups.clear();
@@ -99,15 +104,39 @@ impl StorageSchedule {
             if let Some(taken) = group.map(|group| self.taken_ms.entry(group).or_default()) {
                 *taken = (taken.0 + took_ms, ran_ms.end);
             }
-            // These requests depend on the jobs of a group that they do not name.
-            for movable in self.waiting.make_contiguous().split_mut(|it| it.group().is_none() && !it.may_overtake()) {
-                if ExtraMutation::JobsOfGroupReordered.is_on() {
-                    movable.reverse();
-                }
-                movable.sort_by_cached_key(|request| request.group().and_then(|group| self.taken_ms.get(&group)));
-            }
+            self.sort_by_time_taken();
         }
         is_slow
+    }
+
+    /// Lets the groups that have taken the least time go first.
+    ///
+    /// A request such as the read of a snapshot depends on the jobs of a group that it does not name. So it is a
+    /// barrier: it stays behind all earlier requests, and only requests that may overtake a long job can pass it.
+    fn sort_by_time_taken(&mut self) {
+        if ExtraMutation::JobsOfGroupReordered.is_on() {
+            self.waiting.make_contiguous().split_mut(StorageRequest::is_barrier).for_each(<[_]>::reverse);
+        }
+        // A request's rank is a group's time. The ranks of one group's jobs never fall, and the sort is stable.
+        let mut ranks = self.taken_ms.clone();
+        let mut highest = (0, 0);
+        let mut of_barrier = (0, 0);
+        let mut ranked = Vec::with_capacity(self.waiting.len());
+        for request in self.waiting.drain(..) {
+            if request.is_barrier() {
+                of_barrier = highest;
+            }
+            let mut rank = if request.may_overtake() { (0, 0) } else { of_barrier };
+            if let Some(group) = request.group() {
+                let of_group = ranks.entry(group).or_default();
+                rank = rank.max(*of_group);
+                *of_group = rank;
+            }
+            highest = highest.max(rank);
+            ranked.push((rank, request));
+        }
+        ranked.indirect_sort_by_key(|(rank, _)| *rank);
+        self.waiting.extend(ranked.into_iter().map(|(_, request)| request));
     }
 }
 
@@ -115,6 +144,10 @@ impl StorageRequest {
     /// Returns its group, if it must keep its order with that group's jobs.
     pub fn group(&self) -> Option<GroupId> {
         if let StorageRequest::Job(job) = self { job.group() } else { None }
+    }
+
+    fn is_barrier(&self) -> bool {
+        self.group().is_none() && !self.may_overtake()
     }
 
     fn may_overtake(&self) -> bool {
@@ -190,7 +223,26 @@ mod tests {
         let close = || Job(StorageJob::SnapshotClose { ticket: Ticket(7) });
         let schedule = &mut waiting([open(), apply(2), close(), apply(1), apply(2)]);
         schedule.end(Some(GroupId(1)), 0..1_000);
-        assert_eq!(rest(schedule), [apply(2), open(), close(), apply(2), apply(1)]);
+        assert_eq!(rest(schedule), [apply(2), apply(2), open(), close(), apply(1)]);
+    }
+
+    #[test]
+    fn a_barrier_behind_a_backlog_holds_up_only_the_jobs_that_cannot_overtake_it() {
+        let close = || Job(StorageJob::SnapshotClose { ticket: Ticket(7) });
+        let schedule = &mut waiting([apply(1), apply(1), close(), apply(2), forget(), apply(2), apply(3)]);
+        schedule.end(Some(GroupId(1)), 0..1_000);
+        assert_eq!(rest(schedule), [apply(2), apply(3), apply(1), apply(1), close(), forget(), apply(2)]);
+    }
+
+    #[test]
+    fn many_quick_jobs_of_one_group_in_a_row_count_as_a_slow_one() {
+        let schedule = &mut waiting(std::iter::repeat_with(|| apply(1)).take(100).chain([apply(2)]));
+        let mut now_ms = 0;
+        while schedule.begin_next() == Some(apply(1)) {
+            schedule.end(Some(GroupId(1)), now_ms..now_ms + 1);
+            now_ms += 1;
+        }
+        assert_eq!(now_ms, SLOW_JOB_MS_MIN);
     }
 
     #[test]

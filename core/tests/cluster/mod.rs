@@ -340,6 +340,11 @@ impl Cluster {
                     self.trace.line(format!("{id} warns about {}: {}", warning.peer, warning.problem));
                 }
                 Seen::Warning(_) => {}
+                Seen::Applies(group, first, last) => {
+                    if self.trace.store && self.trace.shows(group) {
+                        self.trace.line(format!("{id} gives its store the entries {first}..={last}"));
+                    }
+                }
                 Seen::Note(note) => self.trace.note(id, note),
             }
         }

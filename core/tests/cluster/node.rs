@@ -19,8 +19,8 @@ use drey_core::system::Founder;
 use drey_core::wire::frame::FrameReader;
 use drey_core::wire::{Envelope, Notice};
 use drey_core::{
-    ClusterId, Config, Effects, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, ShardId, Tick, Ticket,
-    start_shard, turn,
+    ClusterId, Config, Effects, GroupId, Inbox, Input, LogIndex, NodeId, Output, RequestId, Shard, ShardId, Tick,
+    Ticket, start_shard, turn,
 };
 
 use super::disk::{Disk, Done, Torn};
@@ -124,6 +124,8 @@ pub(crate) enum Seen {
     Output(Box<Output>),
     /// A line for the trace.
     Note(String),
+    /// The first and the last entry of a job that applies entries.
+    Applies(GroupId, LogIndex, LogIndex),
     Warning(CopyWarning),
 }
 
@@ -435,6 +437,9 @@ impl Node {
                 Output::Reply(RequestId(id), _) if id >= SUBMITTED => {}
                 Output::Storage(job) => {
                     seen.extend(matches!(job, StorageJob::Persist).then(|| Seen::Note("persists its store".into())));
+                    if let StorageJob::Apply { group, entries } = &job {
+                        seen.push(Seen::Applies(*group, entries[0].index, entries[entries.len() - 1].index));
+                    }
                     running.shards[number as usize].jobs.push_back(job);
                 }
                 other => seen.push(Seen::Output(Box::new(other))),

@@ -51,6 +51,7 @@ impl Script {
             "trace" => {
                 cluster.trace.messages = words.has("messages");
                 cluster.trace.log = words.has("log");
+                cluster.trace.store = words.has("store");
                 cluster.trace.answers_only = words.has("answers");
                 cluster.trace.system_group = words.has("system");
                 cluster.trace.name_groups |= words.has("system");

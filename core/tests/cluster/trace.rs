@@ -19,6 +19,8 @@ pub(crate) struct Trace {
     pub messages: bool,
     /// Whether to show each write to a log.
     pub log: bool,
+    /// Whether to show each job that applies entries.
+    pub store: bool,
     /// Whether to show only replies.
     pub answers_only: bool,
     /// Whether to show nothing at all.
