@@ -98,8 +98,10 @@ async fn identify(
             let hello = hello.map_err(|error| error.to_string())?;
             let (stream, proof) = match trust.accept(hello.client_hello().server_name())? {
                 TlsAcceptance::Secret(config) => {
+                    let explain =
+                        |error: &Error| drey_tls::explain(error).map_or_else(|| error.to_string(), str::to_owned);
                     let accepted = hello.into_stream(config).into_fallible().await;
-                    (accepted.map_err(|refused| refuse(refused, drey_tls::explain_handshake))?, Proof::Secret)
+                    (accepted.map_err(|refused| refuse(refused, explain))?, Proof::Secret)
                 }
                 TlsAcceptance::Certificates(config) => {
                     let explain =

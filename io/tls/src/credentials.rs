@@ -1,7 +1,6 @@
 //! How a client or a member authenticates itself to the nodes that it connects to, and verifies
 //! them.
 
-use std::io::ErrorKind;
 use std::sync::Arc;
 
 use rustls::ClientConfig;
@@ -66,9 +65,7 @@ impl Credentials {
             Credentials::Secret(_) => crate::explain_handshake(error),
             Credentials::Certificates(_) => match self.explain(error) {
                 Some(why) => why,
-                None if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
-                    "it does not use TLS".to_owned()
-                }
+                None if crate::error::is_closed(error) => crate::error::CLOSED.to_owned(),
                 None => error.to_string(),
             },
         }

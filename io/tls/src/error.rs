@@ -5,6 +5,9 @@ use std::io::{Error, ErrorKind};
 use rustls::{AlertDescription as Alert, CertificateError};
 
 const NO_TLS: &str = "it does not use TLS: does it run without a cluster secret?";
+/// A node that stops closes the connections that it has not accepted yet. The client library recognizes this cause by
+/// the words "does not use TLS".
+pub(crate) const CLOSED: &str = "it closed the connection, so it is stopping or does not use TLS";
 const BREAKS_RULES: &str = "its certificate breaks a rule of X.509, which openssl verify -x509_strict may name";
 const OTHER_SECRET: &str = "it has another cluster secret";
 
@@ -27,7 +30,11 @@ pub fn explain(error: &Error) -> Option<&'static str> {
 
 /// Returns whether a handshake failed because the other side does not use TLS.
 pub fn is_without_tls(error: &Error) -> bool {
-    explain_handshake(error) == NO_TLS
+    explain(error) == Some(NO_TLS) || is_closed(error)
+}
+
+pub(crate) fn is_closed(error: &Error) -> bool {
+    matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset)
 }
 
 /// Like [`explain`], for an error of the handshake. A program without TLS ends it by closing the
@@ -35,7 +42,7 @@ pub fn is_without_tls(error: &Error) -> bool {
 pub fn explain_handshake(error: &Error) -> String {
     match explain(error) {
         Some(why) => why.to_owned(),
-        None if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => NO_TLS.to_owned(),
+        None if is_closed(error) => format!("{CLOSED}: does it run without a cluster secret?"),
         None => error.to_string(),
     }
 }
@@ -116,5 +123,23 @@ fn explain_rule(broken: &webpki::Error) -> &'static str {
         webpki::Error::UnsupportedCriticalExtension => "its certificate has an unknown critical extension",
         webpki::Error::ExtensionValueInvalid => "its certificate has an extension twice, or an invalid one",
         _ => BREAKS_RULES,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_closed_connection_may_also_be_that_of_a_node_that_stops() {
+        for kind in [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset] {
+            let closed = Error::from(kind);
+            assert!(is_without_tls(&closed));
+            assert!(explain_handshake(&closed).contains("is stopping or does not use TLS"));
+        }
+        let plain_reply = Error::other(rustls::Error::InvalidMessage(rustls::InvalidMessage::InvalidContentType));
+        assert!(is_without_tls(&plain_reply));
+        assert_eq!(explain_handshake(&plain_reply), NO_TLS);
+        assert!(!is_without_tls(&ErrorKind::TimedOut.into()));
     }
 }
