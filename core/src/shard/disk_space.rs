@@ -4,7 +4,7 @@ use crate::disk_space::{DiskSpace, DiskSpaceLevel, IndexMemory};
 use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::shard::Shard;
-use crate::types::Tick;
+use crate::types::{NodeId, Tick};
 use crate::wire::envelope::{Body, Envelope};
 
 /// How many ticks a new leader waits before it transfers its leadership. By then, the other members
@@ -26,7 +26,7 @@ impl Shard {
     }
 
     /// Reports low disk space to its leaders and followers, and transfers leadership to members with
-    /// enough disk space.
+    /// more disk space.
     pub(super) fn manage_disk_space(&mut self, now: Tick, out: &mut Vec<Output>) {
         if let Some(level) = self.disk_spaces.tick(now.mono_ms) {
             for (&group, replica) in self.replicas.iter() {
@@ -49,10 +49,23 @@ impl Shard {
         let led_before_ms = now.mono_ms.saturating_sub(REPORTED_WITHIN_TICKS * timing.tick_ms);
         let Shard { replicas, disk_spaces, peers_up, members, .. } = self;
         let stays = |id| members.as_ref().is_none_or(|members| members.stays(id));
-        let may_lead = |id| stays(id) && disk_spaces.of_peer(id) == DiskSpaceLevel::Enough;
+        let has_space = |id| disk_spaces.of_peer(id) == DiskSpaceLevel::Enough;
+        let takes_entries = |id| disk_spaces.of_peer(id) != DiskSpaceLevel::Exhausted;
+        // An exhausted leader blocks all writes of its group, so any voter that takes entries is a better one. Such a
+        // voter never hands the group back to an exhausted member.
+        let successors: &[&dyn Fn(NodeId) -> bool] = if disk_spaces.is_exhausted() {
+            &[&|id| stays(id) && has_space(id), &|id| stays(id) && takes_entries(id), &takes_entries]
+        } else {
+            &[&|id| stays(id) && has_space(id)]
+        };
         let led =
             replicas.values_mut().filter(|replica| replica.led_since_ms().is_some_and(|at_ms| at_ms <= led_before_ms));
-        led.filter(|replica| !replica.raft.is_handing_over())
-            .for_each(|replica| replica.transfer_leadership(peers_up, may_lead));
+        for replica in led {
+            for may_lead in successors {
+                if !replica.raft.is_handing_over() {
+                    replica.transfer_leadership(peers_up, may_lead);
+                }
+            }
+        }
     }
 }
