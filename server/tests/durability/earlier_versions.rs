@@ -197,6 +197,7 @@ async fn restore(backup: &Path, expected: &Expected) {
 }
 
 #[test]
+#[ignore = "exhaustive: .ci/run runs it"]
 fn files_of_earlier_versions_are_read() {
     read_all(&archives(true));
 }

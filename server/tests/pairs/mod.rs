@@ -140,16 +140,19 @@ fn judge_cluster(event: &str, cluster: &Cluster, told: &str) {
 }
 
 #[test]
+#[ignore = "exhaustive: .ci/run runs it"]
 fn each_write_meets_each_state() {
     try_events(writes::EVENTS);
 }
 
 #[test]
+#[ignore = "exhaustive: .ci/run runs it"]
 fn each_procedure_on_a_bucket_meets_each_state() {
     try_events(procedures::EVENTS);
 }
 
 #[test]
+#[ignore = "exhaustive: .ci/run runs it"]
 fn each_procedure_on_a_cluster_meets_each_state() {
     for event in procedures::CLUSTER_EVENTS {
         let cluster = subject::start_node();

@@ -14,6 +14,7 @@ const WHOLE_RESPONSE: Cost = Cost { peak_bytes: 224 * MIB, ..Cost::MAX };
 const FILLED_CACHE: Cost = Cost { peak_bytes: 80 * MIB, ..Cost::MAX };
 
 #[test]
+#[ignore = "exhaustive: .ci/run runs it"]
 fn each_call_withstands_its_worst_inputs() {
     walk(|_| call_names().map(str::to_owned).collect(), store, inputs);
 }

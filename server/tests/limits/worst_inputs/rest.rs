@@ -15,6 +15,7 @@ const HEAD_BYTES: usize = 60_000;
 const MAX: u64 = u64::MAX;
 
 #[test]
+#[ignore = "exhaustive: .ci/run runs it"]
 fn each_call_withstands_its_worst_inputs() {
     walk(rows, store, inputs);
 }

@@ -27,6 +27,7 @@ pub(super) const REQUEST_BYTES: usize = 4_000_000;
 pub(super) const ALL: usize = usize::MAX;
 
 #[test]
+#[ignore = "exhaustive: .ci/run runs it"]
 fn each_call_withstands_its_worst_inputs() {
     walk(|_| rows(), store, inputs);
 }
