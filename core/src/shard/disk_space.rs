@@ -4,7 +4,7 @@ use crate::disk_space::{DiskSpace, DiskSpaceLevel, IndexMemory};
 use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::shard::Shard;
-use crate::types::{NodeId, Tick};
+use crate::types::Tick;
 use crate::wire::envelope::{Body, Envelope};
 
 /// How many ticks a new leader waits before it transfers its leadership. By then, the other members
@@ -49,22 +49,21 @@ impl Shard {
         let led_before_ms = now.mono_ms.saturating_sub(REPORTED_WITHIN_TICKS * timing.tick_ms);
         let Shard { replicas, disk_spaces, peers_up, members, .. } = self;
         let stays = |id| members.as_ref().is_none_or(|members| members.stays(id));
+        let may_lead = |id| members.as_ref().is_none_or(|members| members.may_lead(id));
         let has_space = |id| disk_spaces.of_peer(id) == DiskSpaceLevel::Enough;
-        let takes_entries = |id| disk_spaces.of_peer(id) != DiskSpaceLevel::Exhausted;
-        // An exhausted leader blocks all writes of its group, so any voter that takes entries is a better one. Such a
-        // voter never hands the group back to an exhausted member.
-        let successors: &[&dyn Fn(NodeId) -> bool] = if disk_spaces.is_exhausted() {
-            &[&|id| stays(id) && has_space(id), &|id| stays(id) && takes_entries(id), &takes_entries]
-        } else {
-            &[&|id| stays(id) && has_space(id)]
-        };
-        let led =
-            replicas.values_mut().filter(|replica| replica.led_since_ms().is_some_and(|at_ms| at_ms <= led_before_ms));
-        for replica in led {
-            for may_lead in successors {
-                if !replica.raft.is_handing_over() {
-                    replica.transfer_leadership(peers_up, may_lead);
-                }
+        let takes_entries = |id| peers_up.contains(&id) && disk_spaces.of_peer(id) != DiskSpaceLevel::Exhausted;
+        for replica in replicas.values_mut() {
+            if replica.raft.is_handing_over() || replica.led_since_ms().is_none_or(|at_ms| at_ms > led_before_ms) {
+                continue;
+            }
+            replica.transfer_leadership(peers_up, |id| stays(id) && has_space(id));
+            // An exhausted leader blocks the writes of clients, so any voter that takes entries is a better one. But
+            // as a follower, this node no longer counts in the quorum, so the others must be one by themselves.
+            let voters = replica.raft.voters();
+            let takers = voters.iter().filter(|voter| takes_entries(**voter)).count();
+            if disk_spaces.is_exhausted() && 2 * takers > voters.len() && !replica.raft.is_handing_over() {
+                let has_staying_taker = voters.iter().any(|&id| takes_entries(id) && may_lead(id));
+                replica.transfer_leadership(peers_up, |id| takes_entries(id) && (may_lead(id) || !has_staying_taker));
             }
         }
     }
