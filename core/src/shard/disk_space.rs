@@ -56,12 +56,15 @@ impl Shard {
             if replica.raft.is_handing_over() || replica.led_since_ms().is_none_or(|at_ms| at_ms > led_before_ms) {
                 continue;
             }
-            replica.transfer_leadership(peers_up, |id| stays(id) && has_space(id));
-            // An exhausted leader blocks the writes of clients, so any voter that takes entries is a better one. But
-            // as a follower, this node no longer counts in the quorum, so the others must be one by themselves.
+            // An exhausted follower takes no entries, so the others must be a quorum by themselves.
             let voters = replica.raft.voters();
             let takers = voters.iter().filter(|voter| takes_entries(**voter)).count();
-            if disk_spaces.is_exhausted() && 2 * takers > voters.len() && !replica.raft.is_handing_over() {
+            if disk_spaces.is_exhausted() && 2 * takers <= voters.len() {
+                continue;
+            }
+            replica.transfer_leadership(peers_up, |id| stays(id) && has_space(id));
+            // An exhausted leader blocks the writes of clients, so any voter that takes entries is a better one.
+            if disk_spaces.is_exhausted() && !replica.raft.is_handing_over() {
                 let has_staying_taker = voters.iter().any(|&id| takes_entries(id) && may_lead(id));
                 replica.transfer_leadership(peers_up, |id| takes_entries(id) && (may_lead(id) || !has_staying_taker));
             }
