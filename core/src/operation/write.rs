@@ -273,7 +273,7 @@ pub enum Write {
     },
     /// Changes the rest of the backup's state. It is a write to the system group, and returns [`Reply::Members`].
     ChangeBackup(Box<BackupChange>),
-    /// Changes the region of a member, or the region that votes. Returns [`Reply::Members`](super::typed::Reply::Members).
+    /// Changes the region of a member, or the region that votes. Returns [`Reply::Members`].
     ChangeRegions(Box<RegionChange>),
     /// Changes users and roles. It is a write to the system group, and returns [`Reply::Put`] with the number of
     /// changes of the members.

@@ -34,7 +34,7 @@ impl<H: AsRef<[u8]>> Outline<H> {
     }
 }
 
-/// The visitor of [`Read::scan_outlines`](super::Read::scan_outlines).
+/// The visitor of [`Read::scan_outlines`].
 pub type VisitOutline<'a> = &'a mut dyn FnMut(&[u8], Outline<&[u8]>) -> ControlFlow<()>;
 
 /// How much of the values a read needs.

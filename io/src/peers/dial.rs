@@ -1,4 +1,4 @@
-//! Connects to a peer, directly or through a [relay](super::relay), and again when the link breaks. Core decides when:
+//! Connects to a peer, directly or through a [relay], and again when the link breaks. Core decides when:
 //! see [`Redial`] and [`Route`].
 
 use std::cell::Cell;

@@ -1,7 +1,7 @@
 //! Keeps a crowd of clients from delaying heartbeats and votes.
 //!
 //! An executor runs its ready tasks in order. When thousands are ready at once, for example with a TLS handshake each,
-//! the shard's loop and its links would wait for seconds. So when the [watchdog](super::watchdog) finds an executor late,
+//! the shard's loop and its links would wait for seconds. So when the [watchdog] finds an executor late,
 //! only its urgent tasks run freely. All others wait in a line, and are called a few at a time. After each slice of
 //! time, the executor looks at its timers and sockets. This ends as soon as the whole line fits into one slice.
 
