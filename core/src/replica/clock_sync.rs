@@ -26,9 +26,21 @@ pub(super) struct ProposedStamps {
     last: LogIndex,
     /// The last entry that has nothing but a stamp.
     last_bare: LogIndex,
+    /// The clock of the last stamp.
+    clock_ms: u64,
 }
 
 impl ProposedStamps {
+    /// Returns the payload of the next entry. Its stamp is not below the last one, so that the state after an entry
+    /// has the stamp of that entry. A backup takes two times at one index for two different logs.
+    pub(super) fn payload(&mut self, header: EntryHeader, commands: EntryBuilder) -> Vec<u8> {
+        self.clock_ms = self.clock_ms.max(header.stamp.clock_ms);
+        let stamp = Stamp { clock_ms: self.clock_ms, ..header.stamp };
+        let entry = commands.in_cluster_of(header.format);
+        let entry = if header.is_fenced { entry.fenced() } else { entry };
+        if header.ends_outage { entry.ending_outage() } else { entry }.finish(header.epoch, stamp)
+    }
+
     /// Notes an entry with commands.
     pub(super) fn proposed(&mut self, index: LogIndex) {
         self.last = index;
@@ -55,12 +67,6 @@ impl EntryHeader {
     pub(super) fn not_after(self, clock_ms: Option<u64>) -> EntryHeader {
         let clock_ms = clock_ms.map_or(self.stamp.clock_ms, |clock_ms| clock_ms.min(self.stamp.clock_ms));
         EntryHeader { stamp: Stamp { clock_ms, ..self.stamp }, ..self }
-    }
-
-    pub(super) fn payload(self, commands: EntryBuilder) -> Vec<u8> {
-        let entry = commands.in_cluster_of(self.format);
-        let entry = if self.is_fenced { entry.fenced() } else { entry };
-        if self.ends_outage { entry.ending_outage() } else { entry }.finish(self.epoch, self.stamp)
     }
 }
 
@@ -225,7 +231,7 @@ impl Replica {
             return;
         }
         // If Raft refuses the entry, the next turn tries again.
-        if let Ok((_, index)) = self.raft.propose(header.payload(EntryBuilder::new())) {
+        if let Ok((_, index)) = self.raft.propose(self.stamps.payload(header, EntryBuilder::new())) {
             self.stamps.proposed_bare(index);
         }
     }
@@ -235,5 +241,22 @@ impl Replica {
         self.clock.lead(term, now);
         // Proposals of an earlier leadership may be lost.
         self.stamps = ProposedStamps::default();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_with_an_earlier_time_gets_no_lower_stamp_than_its_predecessor() {
+        let stamp = Stamp { clock_ms: 5_000, ..Stamp::default() };
+        let header = EntryHeader { epoch: 0, stamp, format: FORMAT_WITH_BOUNDS, ends_outage: false, is_fenced: false };
+        let mut stamps = ProposedStamps::default();
+        let clocks_ms = [Some(4_000), None, Some(4_500)].map(|own_ms| {
+            let payload = stamps.payload(header.not_after(own_ms), EntryBuilder::new());
+            stamp_of(&payload).expect("it has a stamp").clock_ms
+        });
+        assert_eq!(clocks_ms, [4_000, 5_000, 5_000]);
     }
 }

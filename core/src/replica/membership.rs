@@ -179,7 +179,7 @@ impl Replica {
             Some((proposed_in, index)) if proposed_in == term => self.raft.committed() >= index,
             _ => {
                 let header = self.entry_header(turn);
-                let proposed = header.map(|header| self.raft.propose(header.payload(EntryBuilder::new())));
+                let proposed = header.map(|header| self.raft.propose(self.stamps.payload(header, EntryBuilder::new())));
                 self.membership.confirmation.entry = proposed.and_then(Result::ok);
                 false
             }

@@ -226,7 +226,8 @@ impl Replica {
         let room = proposals.entry_bytes_max - ENTRY_HEADER_BYTES - PIECE_HEADER_BYTES;
         let piece_bytes = Knob::PieceBytes.or(PIECE_BYTES).min(room);
         while let Some(piece) = proposals.large.next_piece(piece_bytes, self.raft.committed(), applied) {
-            let payload = header.not_after(proposals.large.stamp_ms()).payload(EntryBuilder::of_piece(&piece));
+            let header = header.not_after(proposals.large.stamp_ms());
+            let payload = self.stamps.payload(header, EntryBuilder::of_piece(&piece));
             // If Raft refuses it, a later turn tries again.
             let Ok((term, index)) = self.raft.propose(payload) else { break };
             self.stamps.proposed(index);
@@ -242,7 +243,7 @@ impl Replica {
     fn propose_gathered(&mut self, header: EntryHeader, turn: &mut Turn) {
         for GatheredEntry { entry, waiters, is_long, stamp_ms } in self.proposals.gathered.drain(..) {
             let entry = if is_long { entry.long() } else { entry };
-            let error = match self.raft.propose(header.not_after(stamp_ms).payload(entry)) {
+            let error = match self.raft.propose(self.stamps.payload(header.not_after(stamp_ms), entry)) {
                 Ok((term, index)) => {
                     self.stamps.proposed(index);
                     self.proposals.proposed.push_back(ProposedEntry { index, term, waiters });

@@ -56,7 +56,7 @@ impl Replica {
             return false;
         }
         let Some(header) = self.entry_header(turn) else { return false };
-        let entry = header.payload(EntryBuilder::new());
+        let entry = self.stamps.payload(header, EntryBuilder::new());
         let Ok((term, index)) = self.raft.propose(entry) else { return false };
         self.stamps.proposed_bare(index);
         let members = [self.raft.voters(), self.raft.learners()].concat();
