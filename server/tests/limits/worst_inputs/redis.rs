@@ -449,8 +449,12 @@ pub(super) fn store(target: &Target) {
     }
 }
 
-/// Makes the small collections that an input names again.
+/// Makes the small collections that an input names again, and fills the database that `SYNC` dumps.
 fn restore(target: &Target, template: &str) {
+    if template == "SYNC" && target.token.is_none() {
+        let values = (0..18).map(|number| expand("SET value:# x^1000000", number));
+        run(target, &std::iter::once(expand("SELECT 0", 0)).chain(values).collect::<Vec<_>>()).expect_served();
+    }
     for key in template.split([' ', '*', ',']).filter(|key| key.ends_with(":few")).collect::<BTreeSet<_>>() {
         let deletion = format!("DEL {key} new");
         let lines = [deletion.as_str()].into_iter().chain(FEW.into_iter().filter(|line| line.contains(key)));
