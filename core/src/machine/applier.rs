@@ -457,6 +457,7 @@ impl<'a> Applier<'a> {
         self.machine.due.forget(data_version);
         self.machine.sizes.forget(data_version);
         self.machine.tallies.forget(data_version);
+        self.machine.last_rounds.forget(data_version);
         self.machine.heaps.remove(&data_version);
     }
 }

@@ -241,7 +241,7 @@ impl Applier<'_> {
                     let cost = (is_long && commands.receipts.is_empty()).then(|| Cost::of(&command));
                     let before = self.footprint.work();
                     let answer = match commands.receipts.is_empty() {
-                        true => self.apply_command(&command)?,
+                        true => self.apply_and_note_round(&command, None)?,
                         false => self.apply_round(&mut command, &commands.receipts)?,
                     };
                     if let Some(Cost { items, .. }) = cost.filter(|cost| cost.is_expensive()) {

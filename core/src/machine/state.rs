@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::machine::buckets::tallies::Tallies;
 use crate::machine::buckets::{Aspect, Buckets};
 use crate::machine::collections::{Heap, Prepared};
-use crate::machine::deletions::Deletions;
+use crate::machine::deletions::{Deletions, LastRounds};
 use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History, Schedule};
 use crate::machine::keys::{
@@ -65,6 +65,7 @@ pub struct Machine {
     pub(super) heaps: SortedMap<Version, Heap>,
     pub(super) prepared: Vec<Prepared>,
     pub(super) deletions: Deletions,
+    pub(super) last_rounds: LastRounds,
     /// Those of the buckets without history.
     pub(super) recent_changes: RecentChanges,
     /// The recent changes of each history that was watched here, under its own versions. They end
@@ -130,10 +131,12 @@ impl Machine {
             heaps: SortedMap::new(),
             prepared: Vec::new(),
             deletions: Deletions::default(),
+            last_rounds: LastRounds::default(),
             recent_changes: RecentChanges::default(),
             long_work: 0,
         };
         machine.recent_changes = RecentChanges::after(machine.meta.version);
+        machine.last_rounds = LastRounds::after(machine.meta.applied);
         machine.buckets = Buckets::of_records(machine.first_buckets());
         machine.buckets.load(Aspect::Record, reader, machine.generation())?;
         machine.load_dropped(reader)?;

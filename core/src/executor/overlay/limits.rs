@@ -231,8 +231,9 @@ impl TaskView for Overlay {
 
     fn was_deleted_since(&self, key: &Key, data_version: Version, since: TaskPosition) -> bool {
         let deletions = self.source.as_ref().and_then(Source::deletions);
-        self.position().is_none_or(|(present, _)| present != data_version)
-            || deletions.is_some_and(|deletions| deletions.has_since(data_version, key.as_bytes(), since))
+        let known = deletions.zip(self.position());
+        known
+            .is_none_or(|(deletions, (present, _))| deletions.has_since([data_version, present], key.as_bytes(), since))
     }
 
     fn saved_ttl_ms(&self) -> Option<u64> {

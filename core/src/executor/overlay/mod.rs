@@ -23,7 +23,7 @@ use crate::collection::write::{Expected, Step};
 use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
 use crate::machine::CARRIED_TTL;
-use crate::machine::deletions::Deleted;
+use crate::machine::deletions::{Boundary, Deleted};
 use crate::machine::rounds::links::OF_PREDECESSOR;
 use crate::name::{Key, KeyRange};
 use crate::operation::replication::Token;
@@ -313,7 +313,7 @@ impl Overlay {
         if let Some(deletions) = self.source.as_ref().and_then(Source::deletions)
             && let Some((data_version, position)) = self.position()
         {
-            deletions.note(data_version, deleted, position);
+            deletions.note(data_version, deleted, Boundary::at(position));
         }
     }
 

@@ -4,6 +4,9 @@
 //! store cannot tell that, because a collection also ends with its last element. Nor can the feed, which
 //! a busy queue fills in seconds, and which lacks the deletion of a key that the pop has emptied.
 //!
+//! A round runs before its entry is applied, so a deletion in between comes before its pops, although
+//! their view lacks it. An applied deletion therefore stands directly behind the last applied round of its bucket.
+//!
 //! The deletions are only in memory, and differ between replicas. So only tasks may read them, never a
 //! write that is being applied.
 
@@ -14,7 +17,11 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::collection::Kind;
 use crate::machine::applier::{Applier, TargetBucket};
+use crate::machine::apply::Answer;
+use crate::machine::rounds::links::Link;
 use crate::mutation::ExtraMutation;
+use crate::operation::typed::{Command, Reply, Write};
+use crate::sorted::SortedMap;
 use crate::types::{LogIndex, Version};
 
 /// The length of each list of deletions.
@@ -33,6 +40,44 @@ pub struct TaskPosition {
     pub writes: u64,
 }
 
+/// Separates the pops before a deletion from those after it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Boundary {
+    /// No pop before the deletion has a higher position.
+    position: TaskPosition,
+    /// The number of the last round before the deletion, and an entry that its successor has in its view. That
+    /// successor comes after the deletion, whatever its position. The entry rules out the numbers of earlier leaders.
+    overlapped: Option<(u64, LogIndex)>,
+}
+
+impl Boundary {
+    pub(crate) fn at(position: TaskPosition) -> Boundary {
+        Boundary { position, overlapped: None }
+    }
+
+    fn follows(self, pop: TaskPosition) -> bool {
+        let is_of_successor = |(number, seen)| pop.predecessor == number && pop.applied >= seen;
+        self.position >= pop && !self.overlapped.is_some_and(is_of_successor)
+    }
+}
+
+/// Where the last applied round with collections has ended, for each bucket that had one since the machine was loaded.
+#[derive(Clone, Debug, Default)]
+pub(in crate::machine) struct LastRounds {
+    loaded_at: LogIndex,
+    by_data_version: SortedMap<Version, Boundary>,
+}
+
+impl LastRounds {
+    pub(in crate::machine) fn after(loaded_at: LogIndex) -> LastRounds {
+        LastRounds { loaded_at, by_data_version: SortedMap::new() }
+    }
+
+    pub(in crate::machine) fn forget(&mut self, data_version: Version) {
+        self.by_data_version.remove(&data_version);
+    }
+}
+
 /// What a deletion has found.
 #[derive(Clone, Copy)]
 pub(crate) enum Deleted<'a> {
@@ -48,13 +93,29 @@ pub(crate) struct Deletions(Arc<Mutex<Lists>>);
 
 #[derive(Debug, Default)]
 struct Lists {
-    of_collections: VecDeque<(u64, TaskPosition)>,
+    of_collections: VecDeque<(u64, Boundary)>,
     /// A cache deletes missing keys all the time, which must not push out the other deletions.
-    of_missing_keys: VecDeque<(u64, TaskPosition)>,
+    of_missing_keys: VecDeque<(u64, Boundary)>,
+    emptyings: VecDeque<Emptying>,
+}
+
+/// The replacement of a bucket's data version by an empty one.
+#[derive(Debug)]
+struct Emptying {
+    former: Version,
+    next: Version,
+    boundary: Boundary,
+}
+
+fn push<T>(list: &mut VecDeque<T>, deletion: T) {
+    if list.len() == DELETIONS_MAX {
+        list.pop_front();
+    }
+    list.push_back(deletion);
 }
 
 impl Deletions {
-    pub(crate) fn note(&self, data_version: Version, deleted: Deleted<'_>, position: TaskPosition) {
+    pub(crate) fn note(&self, data_version: Version, deleted: Deleted<'_>, boundary: Boundary) {
         let mut lists = self.lock();
         let (list, key) = match deleted {
             Deleted::Collection(key, Kind::List | Kind::Set | Kind::SortedSet) => {
@@ -64,18 +125,23 @@ impl Deletions {
             Deleted::EmptyBucket => (&mut lists.of_collections, None),
             Deleted::MissingKey(key) => (&mut lists.of_missing_keys, Some(key)),
         };
-        if list.len() == DELETIONS_MAX {
-            list.pop_front();
-        }
-        list.push_back((fingerprint(data_version, key), position));
+        push(list, (fingerprint(data_version, key), boundary));
     }
 
-    pub(crate) fn has_since(&self, data_version: Version, key: &[u8], since: TaskPosition) -> bool {
-        let wanted = [fingerprint(data_version, Some(key)), fingerprint(data_version, None)];
+    /// Returns whether a key was deleted after a pop. Takes the data version that the pop has seen, and the present one.
+    pub(crate) fn has_since(&self, [seen, present]: [Version; 2], key: &[u8], pop: TaskPosition) -> bool {
         let lists = self.lock();
+        let mut reached = seen;
+        for Emptying { former, next, boundary } in &lists.emptyings {
+            if reached != present && reached == *former && !boundary.follows(pop) {
+                reached = *next;
+            }
+        }
+        let wanted = [seen, present].map(|version| [Some(key), None].map(|key| fingerprint(version, key)));
         let mut all = lists.of_collections.iter().chain(&lists.of_missing_keys);
-        all.any(|(deleted, position)| wanted.contains(deleted) && *position >= since)
-            && !ExtraMutation::DeletionsNotNoted.is_on()
+        reached != present
+            || (all.any(|(deleted, boundary)| wanted.as_flattened().contains(deleted) && boundary.follows(pop))
+                && !ExtraMutation::DeletionsNotNoted.is_on())
     }
 
     fn lock(&self) -> MutexGuard<'_, Lists> {
@@ -90,7 +156,55 @@ fn fingerprint(data_version: Version, key: Option<&[u8]>) -> u64 {
 
 impl Applier<'_> {
     pub(in crate::machine) fn note_deletion(&self, target: &TargetBucket, deleted: Deleted<'_>) {
-        self.machine.deletions.note(target.data_version, deleted, self.position(self.next_version(), 0));
+        let boundary = match (self.machine.last_rounds.by_data_version.get(&target.data_version), deleted) {
+            (Some(last_round), _) => *last_round,
+            // A round that has seen this collection cannot succeed any more.
+            (None, Deleted::Collection(..)) => Boundary::at(self.position(self.next_version(), 0)),
+            // It is unknown whether a pop came before, and a doubt must not cost its element.
+            (None, _) => return,
+        };
+        self.machine.deletions.note(target.data_version, deleted, boundary);
+    }
+
+    /// Notes that a bucket with keys gets another data version.
+    pub(in crate::machine) fn note_emptying(&mut self, former: Version, next: Version) {
+        let LastRounds { loaded_at, by_data_version } = &mut self.machine.last_rounds;
+        let last_round = by_data_version.remove(&former);
+        let at_load =
+            TaskPosition { applied: LogIndex(loaded_at.0.saturating_sub(1)), predecessor: u64::MAX, writes: 0 };
+        let boundary = last_round.unwrap_or(Boundary::at(at_load));
+        push(&mut self.machine.deletions.lock().emptyings, Emptying { former, next, boundary });
+        if let Some(last_round) = last_round {
+            by_data_version.insert(next, last_round);
+        }
+    }
+
+    /// Applies a command, and notes it if it is a round that uses collections. The deletions of such a round count as
+    /// later than its own pops, because its write does not tell their order.
+    pub(in crate::machine) fn apply_and_note_round(&mut self, command: &Command, link: Option<Link>) -> Answer {
+        let bucket = matches!(command.write, Write::Edits(_)).then(|| self.machine.bucket(&command.bucket));
+        let Some(Ok(bucket)) = bucket else { return self.apply_command(command) };
+        let data_version = bucket.data_version();
+        let position = self.position(self.next_version(), 0);
+        let last_rounds = &mut self.machine.last_rounds.by_data_version;
+        let former = last_rounds.get(&data_version).copied();
+        // At most two rounds are in flight, so the successor of this one has seen the one before.
+        let seen = former.map_or(LogIndex(0), |former| LogIndex(former.position.applied.0 + 1));
+        last_rounds.insert(data_version, Boundary { position, overlapped: link.map(|link| (link.number, seen)) });
+        let answer = self.apply_command(command);
+        if !matches!(answer, Ok(Ok(Reply::Txn { succeeded: true, .. }))) {
+            let last_rounds = &mut self.machine.last_rounds.by_data_version;
+            match former {
+                Some(former) => last_rounds.insert(data_version, former),
+                None => last_rounds.remove(&data_version),
+            };
+        }
+        answer
+    }
+
+    /// Notes the end of a logged round that had effects.
+    pub(super) fn note_logged_round(&mut self, target: &TargetBucket, end: TaskPosition) {
+        self.machine.last_rounds.by_data_version.insert(target.data_version, Boundary::at(end));
     }
 
     /// Returns a position within the write of a version. It follows all rounds whose views lack this entry.
@@ -107,15 +221,15 @@ mod tests {
     fn deletions_of_missing_keys_push_out_only_each_other() {
         let at = |index| TaskPosition { applied: LogIndex(index), predecessor: 0, writes: 0 };
         let deletions = Deletions::default();
-        deletions.note(Version(1), Deleted::Collection(b"queue", Kind::List), at(5));
-        deletions.note(Version(1), Deleted::MissingKey(b"first"), at(6));
-        assert!(deletions.has_since(Version(1), b"first", at(4)));
+        deletions.note(Version(1), Deleted::Collection(b"queue", Kind::List), Boundary::at(at(5)));
+        deletions.note(Version(1), Deleted::MissingKey(b"first"), Boundary::at(at(6)));
+        assert!(deletions.has_since([Version(1); 2], b"first", at(4)));
         for _ in 0..DELETIONS_MAX {
-            deletions.note(Version(1), Deleted::MissingKey(b"cached"), at(7));
+            deletions.note(Version(1), Deleted::MissingKey(b"cached"), Boundary::at(at(7)));
         }
-        assert!(!deletions.has_since(Version(1), b"first", at(4)));
-        assert!(deletions.has_since(Version(1), b"queue", at(4)));
-        assert!(!deletions.has_since(Version(1), b"queue", at(6)));
-        assert!(!deletions.has_since(Version(2), b"queue", at(4)));
+        assert!(!deletions.has_since([Version(1); 2], b"first", at(4)));
+        assert!(deletions.has_since([Version(1); 2], b"queue", at(4)));
+        assert!(!deletions.has_since([Version(1); 2], b"queue", at(6)));
+        assert!(!deletions.has_since([Version(2); 2], b"queue", at(4)));
     }
 }

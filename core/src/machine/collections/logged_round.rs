@@ -145,6 +145,9 @@ impl Applier<'_> {
         self.begin(target);
         let replies = self.apply_programs(&mut running, &round.tasks).inspect_err(|_| self.roll_back())?;
         self.commit();
+        if running.writes > 0 {
+            self.note_logged_round(target, self.position(running.version, running.writes));
+        }
         self.close(target, running.open.into_values())?;
         for (task, reply) in round.tasks.iter().zip(&replies) {
             task.id.into_iter().for_each(|id| self.keep_receipt(id, Some(reply)));

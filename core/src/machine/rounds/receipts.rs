@@ -154,7 +154,7 @@ impl Applier<'_> {
         if !results.is_empty() || is_replaced || !self.follow_predecessor(*link, &mut command.write)? {
             return Ok(Ok(Reply::Txn { succeeded: false, version: self.machine.version(), results }));
         }
-        let answer = self.apply_command(command)?;
+        let answer = self.apply_and_note_round(command, *link)?;
         let Ok(Reply::Txn { succeeded: true, version, .. }) = answer else { return Ok(answer) };
         link.iter().for_each(|link| self.note_success(link.number, version));
         receipts.iter().for_each(|receipt| self.keep_receipt(receipt.id, receipt.reply.as_ref()));

@@ -2,6 +2,7 @@
 
 mod counts;
 mod crashes;
+mod deletions;
 mod divergent_data;
 mod history;
 mod inline;

@@ -23,8 +23,6 @@ const INVARIANT: &str = "an undelivered pop goes back unless its key was deleted
 const LIST: &[u8] = b"list";
 const MARKER: &[u8] = b"marker";
 const DELETIONS: &[u8] = b"deletions";
-/// The version of a key that this round or its predecessor has written.
-const UNAPPLIED: Version = Version(u64::MAX);
 /// The size of the description of a pop.
 const POP_BYTES: usize = 5 * size_of::<u64>();
 
@@ -46,12 +44,9 @@ impl Interpreter {
 
     /// Pushes one or two elements, and pops one. Replies with the description of that pop.
     pub(crate) fn pop(&mut self, number: u64, view: &mut Overlay) -> Result<Bytes, Stop> {
-        // The emptying of an empty bucket leaves no trace in the counter, so a pop needs a marker that is applied.
+        // The marker keeps the bucket from being empty after a pop, because its emptying would then leave no trace.
         if view.get(&key(MARKER))?.is_none() {
             view.put(&key(MARKER), Bytes::new(), None);
-            return Ok(Bytes::new());
-        }
-        if view.version(&key(MARKER)) == Some(UNAPPLIED) {
             return Ok(Bytes::new());
         }
         let deletions = deletions(view)?;

@@ -1,0 +1,90 @@
+//! Which deletions keep the element of an undelivered pop from going back.
+
+use super::*;
+use crate::collection::Edits;
+use crate::collection::write::{Expected, Step};
+use crate::machine::deletions::TaskPosition;
+use crate::machine::rounds::links::Link;
+use crate::machine::rounds::receipts::Receipts;
+use crate::name::KeyRange;
+use crate::operation::{BatchOp, typed};
+use crate::types::Version;
+use crate::wire::format::FORMAT_WITH_BOUNDS;
+
+type Worker = StorageWorker<MemoryStore>;
+
+/// Returns the data version and the position of a pop in a round that runs now.
+fn pop(worker: &Worker, predecessor: u64) -> (Version, TaskPosition) {
+    let catalog = worker.group(GROUP).unwrap().catalog();
+    let position = TaskPosition { applied: catalog.applied, predecessor, writes: 2 };
+    (catalog.bucket(&name("default")).unwrap().data_version(), position)
+}
+
+fn is_dropped(worker: &Worker, (seen, position): (Version, TaskPosition)) -> bool {
+    let deletions = worker.group(GROUP).unwrap().catalog().deletions;
+    deletions.has_since([seen, pop(worker, 0).0], b"queue", position)
+}
+
+/// Applies a round that leaves the bucket as it was. It succeeds if the queue has this version.
+fn commit(worker: &mut Worker, number: u64, predecessor: Option<u64>, version: Version) {
+    let steps = vec![Step::Op(BatchOp::Delete { key: key("other") })];
+    let edits = Edits { adds_data: false, compare: vec![Expected { key: key("queue"), version }], steps };
+    let command = typed::Command { bucket: name("default"), id: None, write: typed::Write::Edits(edits) };
+    let mut builder = EntryBuilder::new().in_cluster_of(FORMAT_WITH_BOUNDS);
+    builder.push_with_receipts(&command, &Receipts { link: Some(Link { number, predecessor }), ..Receipts::default() });
+    let (commands, index) = (builder.finish(0, Stamp::default()).into(), worker.group(GROUP).unwrap().applied().0 + 1);
+    let done =
+        worker.run(StorageJob::Apply { group: GROUP, entries: vec![Committed { commands, ..entry(index, &[]) }] });
+    assert!(matches!(done, StorageDone::Applied { .. }), "{done:?}");
+}
+
+/// Returns the ways to delete the queue while it has no element.
+fn deletions() -> [Vec<Command>; 4] {
+    let in_bucket = |write| Command { write, ..create("default") };
+    let del = in_bucket(Write::Delete { key: key("queue"), condition: None, return_previous: false });
+    let flush = in_bucket(Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false });
+    let flush_of_keys = [put("default", "k", "v"), flush.clone()];
+    [vec![del], vec![flush], flush_of_keys.to_vec(), [flush_of_keys.clone(), flush_of_keys].concat()]
+}
+
+#[test]
+fn a_deletion_between_the_view_and_the_commit_of_a_round_comes_before_its_pops() {
+    for (deletion, earlier_rounds) in deletions().iter().flat_map(|deletion| [(deletion, 0), (deletion, 2)]) {
+        let worker = &mut worker(MemoryStore::new());
+        worker.apply_next(&[]);
+        (1..=earlier_rounds).for_each(|number| commit(worker, number, None, Version(0)));
+        let pop = pop(worker, 0);
+        commit(worker, 3, None, Version(99));
+        worker.apply_next(deletion);
+        commit(worker, 4, None, Version(0));
+        assert!(!is_dropped(worker, pop), "{deletion:?} after {earlier_rounds} rounds");
+        worker.apply_next(deletion);
+        assert!(is_dropped(worker, pop), "{deletion:?} after {earlier_rounds} rounds");
+    }
+}
+
+#[test]
+fn a_deletion_between_two_overlapping_rounds_follows_only_the_pops_of_the_first() {
+    for deletion in deletions() {
+        let worker = &mut worker(MemoryStore::new());
+        // An earlier leader has given a round the same number.
+        let of_earlier_leader = pop(worker, 7);
+        commit(worker, 8, None, Version(0));
+        let (first, second) = (pop(worker, 0), pop(worker, 7));
+        commit(worker, 7, None, Version(0));
+        worker.apply_next(&deletion);
+        commit(worker, 8, Some(7), Version(0));
+        let dropped = [of_earlier_leader, first, second].map(|pop| is_dropped(worker, pop));
+        assert_eq!(dropped, [true, true, false], "{deletion:?}");
+    }
+}
+
+#[test]
+fn a_bucket_that_is_emptied_after_a_restart_drops_the_earlier_pops() {
+    let mut first = worker(MemoryStore::new());
+    let pop = pop(&first, 0);
+    commit(&mut first, 1, None, Version(0));
+    let restarted = &mut worker(first.into_store());
+    restarted.apply_next(&deletions()[2]);
+    assert!(is_dropped(restarted, pop));
+}
