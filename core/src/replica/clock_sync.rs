@@ -32,7 +32,7 @@ pub(super) struct ProposedStamps {
 
 impl ProposedStamps {
     /// Returns the payload of the next entry. Its stamp is not below the last one, so that the state after an entry
-    /// has the stamp of that entry. A backup takes two times at one index for two different logs.
+    /// has the stamp of that entry. A backup forks if the state and the log name different times for one index.
     pub(super) fn payload(&mut self, header: EntryHeader, commands: EntryBuilder) -> Vec<u8> {
         self.clock_ms = self.clock_ms.max(header.stamp.clock_ms);
         let stamp = Stamp { clock_ms: self.clock_ms, ..header.stamp };

@@ -52,7 +52,7 @@ impl Replica {
         let Some(led_since_ms) = self.leads_since() else { return false };
         let limits = &turn.config.scrub;
         let Some(position) = self.scrub.due(turn.now.mono_ms, led_since_ms, limits.interval_ms) else { return false };
-        if self.scrub.is_busy() || turn.disk_spaces.is_short() || self.raft.is_handing_over() {
+        if self.scrub.is_busy() || turn.disk_spaces.is_short() || self.raft.is_handing_over() || self.is_clock_held() {
             return false;
         }
         let Some(header) = self.entry_header(turn) else { return false };
