@@ -301,7 +301,7 @@ impl ShardHandle {
     }
 
     /// See [`Waiting::is_awaited`].
-    pub(crate) fn is_awaited(&self, id: RequestId) -> bool {
+    pub(crate) fn is_awaited(&self, id: RequestId) -> Option<bool> {
         self.waiting.borrow().is_awaited(id)
     }
 

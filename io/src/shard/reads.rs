@@ -102,7 +102,9 @@ impl Reads {
             let id = RequestId(read.ticket().0);
             let client = handle.note_slow_read(id);
             let lane = if read.is_small() { Lane::Keys } else { Lane::Ranges };
-            let is_cancelled = (!read.is_small() && handle.is_awaited(id)).then(Arc::<AtomicBool>::default);
+            // A caller may have left already.
+            let is_awaited = if read.is_small() { None } else { handle.is_awaited(id) };
+            let is_cancelled = is_awaited.map(|is_awaited| Arc::new(AtomicBool::new(!is_awaited)));
             self.cancellable.extend(is_cancelled.clone().map(|flag| (id, flag)));
             jobs.push((lane, client, self.job_of(read, Arc::clone(latest), is_cancelled)));
         }
@@ -186,7 +188,7 @@ impl Reads {
             return;
         }
         self.close_at_ms = now_ms + CLOSE_EVERY_MS;
-        for (_, is_cancelled) in self.cancellable.extract_if(.., |(id, _)| !handle.is_awaited(*id)) {
+        for (_, is_cancelled) in self.cancellable.extract_if(.., |(id, _)| handle.is_awaited(*id) != Some(true)) {
             is_cancelled.store(true, Ordering::Relaxed);
         }
         let views = self.reader.close_idle_views(now_ms);

@@ -82,9 +82,9 @@ impl Waiting {
         *left = left.saturating_add(SLOW_ONE_IN);
     }
 
-    /// Returns whether a request is of this node, and its caller still waits.
-    pub(super) fn is_awaited(&self, id: RequestId) -> bool {
-        self.callers.get(&id).is_some_and(|caller| !caller.sender.is_abandoned())
+    /// Returns whether the caller of a request still waits. Returns None if the request is a peer's, or was answered.
+    pub(super) fn is_awaited(&self, id: RequestId) -> Option<bool> {
+        self.callers.get(&id).map(|caller| !caller.sender.is_abandoned())
     }
 
     /// Returns whether a bystander has got a reply since the last call.
