@@ -294,6 +294,12 @@ impl Source {
         Some(&self.view.catalog(self.group).ok()?.deletions)
     }
 
+    /// Returns None if the bucket does not exist.
+    pub(super) fn was_deleted_since(&self, key: &Key, data_version: Version, pop: TaskPosition) -> Option<bool> {
+        let (present, _) = self.position(0)?;
+        Some(self.deletions()?.has_since(&self.bucket, [data_version, present], key.as_bytes(), pop))
+    }
+
     pub(super) fn has_history(&self) -> bool {
         self.view.catalog(self.group).is_ok_and(|catalog| catalog.has_history(&self.bucket))
     }

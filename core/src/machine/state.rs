@@ -422,6 +422,8 @@ impl Machine {
         self.pieces = StagedPieces::default();
         self.purge = PurgePosition::at_start();
         self.recent_changes = RecentChanges::after(self.meta.version);
+        self.deletions.forget_endings();
+        self.last_rounds = LastRounds::after(self.meta.applied);
         let mut writes = WriteSet::default();
         self.put_meta(&mut writes);
         writes

@@ -59,8 +59,8 @@ impl LargeWrites {
         !self.is_idle() && buckets_of(command).any(|bucket| self.has(bucket))
     }
 
-    /// Returns the time at which the current write takes effect, if it has one of its own. No other
-    /// entry may be proposed meanwhile, because it would move the clock.
+    /// Returns the time at which the current write takes effect, if it has one of its own. Other
+    /// entries wait meanwhile, because they would move the clock. Only changes of the members do not wait.
     pub(super) fn stamp_ms(&self) -> Option<u64> {
         self.current.as_ref()?.stamp_ms
     }

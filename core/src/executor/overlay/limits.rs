@@ -230,10 +230,7 @@ impl TaskView for Overlay {
     }
 
     fn was_deleted_since(&self, key: &Key, data_version: Version, since: TaskPosition) -> bool {
-        let deletions = self.source.as_ref().and_then(Source::deletions);
-        let known = deletions.zip(self.position());
-        known
-            .is_none_or(|(deletions, (present, _))| deletions.has_since([data_version, present], key.as_bytes(), since))
+        self.source.as_ref().and_then(|source| source.was_deleted_since(key, data_version, since)).unwrap_or(true)
     }
 
     fn saved_ttl_ms(&self) -> Option<u64> {

@@ -36,6 +36,7 @@ impl Applier<'_> {
                 Aspect::Record => {
                     let data_version = self.machine.bucket(name)?.data_version();
                     self.remove_bucket(name);
+                    self.note_ending(name, data_version);
                     self.leave_to_purge(data_version);
                 }
             }

@@ -13,13 +13,14 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use xxhash_rust::xxh3::xxh3_64_with_seed;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::collection::Kind;
 use crate::machine::applier::{Applier, TargetBucket};
 use crate::machine::apply::Answer;
 use crate::machine::rounds::links::Link;
 use crate::mutation::ExtraMutation;
+use crate::name::BucketName;
 use crate::operation::typed::{Command, Reply, Write};
 use crate::sorted::SortedMap;
 use crate::types::{LogIndex, Version};
@@ -73,6 +74,13 @@ impl LastRounds {
         LastRounds { loaded_at, by_data_version: SortedMap::new() }
     }
 
+    /// Returns the place of a deletion that is applied now.
+    fn boundary(&self, data_version: Version) -> Boundary {
+        let applied = LogIndex(self.loaded_at.0.saturating_sub(1));
+        let at_load = Boundary::at(TaskPosition { applied, predecessor: u64::MAX, writes: 0 });
+        self.by_data_version.get(&data_version).copied().unwrap_or(at_load)
+    }
+
     pub(in crate::machine) fn forget(&mut self, data_version: Version) {
         self.by_data_version.remove(&data_version);
     }
@@ -96,14 +104,14 @@ struct Lists {
     of_collections: VecDeque<(u64, Boundary)>,
     /// A cache deletes missing keys all the time, which must not push out the other deletions.
     of_missing_keys: VecDeque<(u64, Boundary)>,
-    emptyings: VecDeque<Emptying>,
+    of_buckets: VecDeque<Ending>,
 }
 
-/// The replacement of a bucket's data version by an empty one.
+/// The moment at which a bucket has lost its keys as a whole: it was emptied, dropped, replaced or renamed.
 #[derive(Debug)]
-struct Emptying {
-    former: Version,
-    next: Version,
+struct Ending {
+    name_hash: u64,
+    data_version: Version,
     boundary: Boundary,
 }
 
@@ -129,19 +137,32 @@ impl Deletions {
     }
 
     /// Returns whether a key was deleted after a pop. Takes the data version that the pop has seen, and the present one.
-    pub(crate) fn has_since(&self, [seen, present]: [Version; 2], key: &[u8], pop: TaskPosition) -> bool {
+    pub(crate) fn has_since(
+        &self,
+        bucket: &BucketName,
+        [seen, present]: [Version; 2],
+        key: &[u8],
+        pop: TaskPosition,
+    ) -> bool {
         let lists = self.lock();
-        let mut reached = seen;
-        for Emptying { former, next, boundary } in &lists.emptyings {
-            if reached != present && reached == *former && !boundary.follows(pop) {
-                reached = *next;
+        if seen != present {
+            // The pop has taken effect in the present keys only if it follows all endings since its view.
+            let name_hash = name_hash(bucket);
+            let endings = lists.of_buckets.iter().filter(|ending| ending.name_hash == name_hash);
+            let mut endings = endings.skip_while(|ending| ending.data_version != seen).peekable();
+            if endings.peek().is_none() || endings.any(|ending| ending.boundary.follows(pop)) {
+                return true;
             }
         }
         let wanted = [seen, present].map(|version| [Some(key), None].map(|key| fingerprint(version, key)));
         let mut all = lists.of_collections.iter().chain(&lists.of_missing_keys);
-        reached != present
-            || (all.any(|(deleted, boundary)| wanted.as_flattened().contains(deleted) && boundary.follows(pop))
-                && !ExtraMutation::DeletionsNotNoted.is_on())
+        all.any(|(deleted, boundary)| wanted.as_flattened().contains(deleted) && boundary.follows(pop))
+            && !ExtraMutation::DeletionsNotNoted.is_on()
+    }
+
+    /// A snapshot can hide the ending that follows a pop, so the earlier ones prove nothing any more.
+    pub(in crate::machine) fn forget_endings(&self) {
+        self.lock().of_buckets.clear();
     }
 
     fn lock(&self) -> MutexGuard<'_, Lists> {
@@ -154,29 +175,25 @@ fn fingerprint(data_version: Version, key: Option<&[u8]>) -> u64 {
     key.map_or(data_version.0, |key| xxh3_64_with_seed(key, data_version.0))
 }
 
+fn name_hash(bucket: &BucketName) -> u64 {
+    xxh3_64(bucket.as_str().as_bytes())
+}
+
 impl Applier<'_> {
     pub(in crate::machine) fn note_deletion(&self, target: &TargetBucket, deleted: Deleted<'_>) {
-        let boundary = match (self.machine.last_rounds.by_data_version.get(&target.data_version), deleted) {
-            (Some(last_round), _) => *last_round,
-            // A round that has seen this collection cannot succeed any more.
-            (None, Deleted::Collection(..)) => Boundary::at(self.position(self.next_version(), 0)),
-            // It is unknown whether a pop came before, and a doubt must not cost its element.
-            (None, _) => return,
-        };
-        self.machine.deletions.note(target.data_version, deleted, boundary);
+        let last_rounds = &self.machine.last_rounds;
+        // Without a known round, it is doubtful that a pop has emptied the key, and a doubt must not cost an element.
+        if matches!(deleted, Deleted::Collection(..)) || last_rounds.by_data_version.contains_key(&target.data_version)
+        {
+            self.machine.deletions.note(target.data_version, deleted, last_rounds.boundary(target.data_version));
+        }
     }
 
-    /// Notes that a bucket with keys gets another data version.
-    pub(in crate::machine) fn note_emptying(&mut self, former: Version, next: Version) {
-        let LastRounds { loaded_at, by_data_version } = &mut self.machine.last_rounds;
-        let last_round = by_data_version.remove(&former);
-        let at_load =
-            TaskPosition { applied: LogIndex(loaded_at.0.saturating_sub(1)), predecessor: u64::MAX, writes: 0 };
-        let boundary = last_round.unwrap_or(Boundary::at(at_load));
-        push(&mut self.machine.deletions.lock().emptyings, Emptying { former, next, boundary });
-        if let Some(last_round) = last_round {
-            by_data_version.insert(next, last_round);
-        }
+    /// Notes that a bucket loses the keys of this data version.
+    pub(in crate::machine) fn note_ending(&self, bucket: &BucketName, data_version: Version) {
+        let boundary = self.machine.last_rounds.boundary(data_version);
+        let ending = Ending { name_hash: name_hash(bucket), data_version, boundary };
+        push(&mut self.machine.deletions.lock().of_buckets, ending);
     }
 
     /// Applies a command, and notes it if it is a round that uses collections. The deletions of such a round count as
@@ -223,13 +240,13 @@ mod tests {
         let deletions = Deletions::default();
         deletions.note(Version(1), Deleted::Collection(b"queue", Kind::List), Boundary::at(at(5)));
         deletions.note(Version(1), Deleted::MissingKey(b"first"), Boundary::at(at(6)));
-        assert!(deletions.has_since([Version(1); 2], b"first", at(4)));
+        assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
         for _ in 0..DELETIONS_MAX {
             deletions.note(Version(1), Deleted::MissingKey(b"cached"), Boundary::at(at(7)));
         }
-        assert!(!deletions.has_since([Version(1); 2], b"first", at(4)));
-        assert!(deletions.has_since([Version(1); 2], b"queue", at(4)));
-        assert!(!deletions.has_since([Version(1); 2], b"queue", at(6)));
-        assert!(!deletions.has_since([Version(2); 2], b"queue", at(4)));
+        assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
+        assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"queue", at(4)));
+        assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"queue", at(6)));
+        assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(2); 2], b"queue", at(4)));
     }
 }

@@ -258,7 +258,7 @@ impl Applier<'_> {
         } else {
             self.machine.meta.version = version;
             self.note_bucket_change(target.name, RecentKind::Clear, version);
-            self.note_emptying(target.data_version, bucket.data_version());
+            self.note_ending(target.name, target.data_version);
             self.leave_to_purge(target.data_version);
         }
         self.machine.sizes.add_empty(&bucket);

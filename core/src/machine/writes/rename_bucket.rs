@@ -81,8 +81,10 @@ impl Applier<'_> {
         let version = self.take_version();
         self.rename_aspects(&Renaming { from: name, to, replaced, is_replacement: replace, version })?;
         if let Some(replaced) = replaced.filter(|_| !is_on(Mutation::ReplacedBucketStays)) {
+            self.note_ending(to, replaced.data_version());
             self.leave_to_purge(replaced.data_version());
         }
+        self.note_ending(name, created_version);
         self.machine.count_bounded_buckets();
         self.note_bucket_change(name, RecentKind::Drop, version);
         // The changes of the new keys are known under the old name. So watchers learn that changes

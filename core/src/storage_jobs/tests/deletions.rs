@@ -1,5 +1,6 @@
 //! Which deletions keep the element of an undelivered pop from going back.
 
+use super::snapshots::{target, transfer};
 use super::*;
 use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
@@ -13,23 +14,31 @@ use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 type Worker = StorageWorker<MemoryStore>;
 
+const BUCKET: &str = "jobs";
+
+fn with_bucket() -> Worker {
+    let mut worker = worker(MemoryStore::new());
+    worker.apply_next(&[create(BUCKET)]);
+    worker
+}
+
 /// Returns the data version and the position of a pop in a round that runs now.
 fn pop(worker: &Worker, predecessor: u64) -> (Version, TaskPosition) {
     let catalog = worker.group(GROUP).unwrap().catalog();
     let position = TaskPosition { applied: catalog.applied, predecessor, writes: 2 };
-    (catalog.bucket(&name("default")).unwrap().data_version(), position)
+    (catalog.bucket(&name(BUCKET)).unwrap().data_version(), position)
 }
 
 fn is_dropped(worker: &Worker, (seen, position): (Version, TaskPosition)) -> bool {
     let deletions = worker.group(GROUP).unwrap().catalog().deletions;
-    deletions.has_since([seen, pop(worker, 0).0], b"queue", position)
+    deletions.has_since(&name(BUCKET), [seen, pop(worker, 0).0], b"queue", position)
 }
 
 /// Applies a round that leaves the bucket as it was. It succeeds if the queue has this version.
 fn commit(worker: &mut Worker, number: u64, predecessor: Option<u64>, version: Version) {
     let steps = vec![Step::Op(BatchOp::Delete { key: key("other") })];
     let edits = Edits { adds_data: false, compare: vec![Expected { key: key("queue"), version }], steps };
-    let command = typed::Command { bucket: name("default"), id: None, write: typed::Write::Edits(edits) };
+    let command = typed::Command { bucket: name(BUCKET), id: None, write: typed::Write::Edits(edits) };
     let mut builder = EntryBuilder::new().in_cluster_of(FORMAT_WITH_BOUNDS);
     builder.push_with_receipts(&command, &Receipts { link: Some(Link { number, predecessor }), ..Receipts::default() });
     let (commands, index) = (builder.finish(0, Stamp::default()).into(), worker.group(GROUP).unwrap().applied().0 + 1);
@@ -39,19 +48,19 @@ fn commit(worker: &mut Worker, number: u64, predecessor: Option<u64>, version: V
 }
 
 /// Returns the ways to delete the queue while it has no element.
-fn deletions() -> [Vec<Command>; 4] {
-    let in_bucket = |write| Command { write, ..create("default") };
+fn deletions() -> [Vec<Command>; 5] {
+    let in_bucket = |write| Command { write, ..create(BUCKET) };
     let del = in_bucket(Write::Delete { key: key("queue"), condition: None, return_previous: false });
     let flush = in_bucket(Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false });
-    let flush_of_keys = [put("default", "k", "v"), flush.clone()];
-    [vec![del], vec![flush], flush_of_keys.to_vec(), [flush_of_keys.clone(), flush_of_keys].concat()]
+    let flush_of_keys = [put(BUCKET, "k", "v"), flush.clone()];
+    let recreation = vec![drop_bucket(BUCKET), create(BUCKET)];
+    [vec![del], vec![flush], flush_of_keys.to_vec(), [flush_of_keys.clone(), flush_of_keys].concat(), recreation]
 }
 
 #[test]
 fn a_deletion_between_the_view_and_the_commit_of_a_round_comes_before_its_pops() {
     for (deletion, earlier_rounds) in deletions().iter().flat_map(|deletion| [(deletion, 0), (deletion, 2)]) {
-        let worker = &mut worker(MemoryStore::new());
-        worker.apply_next(&[]);
+        let worker = &mut with_bucket();
         (1..=earlier_rounds).for_each(|number| commit(worker, number, None, Version(0)));
         let pop = pop(worker, 0);
         commit(worker, 3, None, Version(99));
@@ -66,7 +75,7 @@ fn a_deletion_between_the_view_and_the_commit_of_a_round_comes_before_its_pops()
 #[test]
 fn a_deletion_between_two_overlapping_rounds_follows_only_the_pops_of_the_first() {
     for deletion in deletions() {
-        let worker = &mut worker(MemoryStore::new());
+        let worker = &mut with_bucket();
         // An earlier leader has given a round the same number.
         let of_earlier_leader = pop(worker, 7);
         commit(worker, 8, None, Version(0));
@@ -81,10 +90,21 @@ fn a_deletion_between_two_overlapping_rounds_follows_only_the_pops_of_the_first(
 
 #[test]
 fn a_bucket_that_is_emptied_after_a_restart_drops_the_earlier_pops() {
-    let mut first = worker(MemoryStore::new());
+    let mut first = with_bucket();
     let pop = pop(&first, 0);
     commit(&mut first, 1, None, Version(0));
     let restarted = &mut worker(first.into_store());
     restarted.apply_next(&deletions()[2]);
     assert!(is_dropped(restarted, pop));
+}
+
+#[test]
+fn a_bucket_that_is_emptied_after_a_snapshot_drops_the_pops_in_that_snapshot() {
+    let (leader, follower) = (&mut with_bucket(), &mut target());
+    let pop = pop(leader, 0);
+    commit(leader, 1, None, Version(0));
+    transfer(leader, follower, 1 << 20);
+    assert!(!is_dropped(follower, pop));
+    follower.apply_next(&deletions()[2]);
+    assert!(is_dropped(follower, pop));
 }
