@@ -51,7 +51,7 @@ pub struct Reserved {
 }
 
 impl Reserved {
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.own.amount() as usize
     }
 

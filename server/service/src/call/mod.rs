@@ -40,6 +40,9 @@ pub const TIMEOUT_MAX_MS: u64 = 300_000;
 
 /// The time for the largest write on a busy machine.
 const LONG_WORK_MS: u64 = 30_000;
+/// The largest request that may lose its reservation while its cancelled read still waits in a queue. A small request
+/// also has a reservation if it has arrived in several parts.
+const CANCELLED_BYTES_MAX: usize = 16 << 10;
 
 /// A call of a client. It sends operations to the node's shards, within the budgets of its client.
 ///
@@ -399,7 +402,9 @@ impl<B: Backend> Call<B> {
         };
         let expected_bytes = operation.reply_bytes_max();
         self.note_sending();
-        let is_cancellable = matches!(&operation, Operation::Read(_, _, read @ ReadOp::Keyspace { .. }) if !read.needs_worker() && request.is_none());
+        let is_range =
+            matches!(&operation, Operation::Read(_, _, read @ ReadOp::Keyspace { .. }) if !read.needs_worker());
+        let is_cancellable = is_range && request.as_ref().is_none_or(|request| request.bytes() <= CANCELLED_BYTES_MAX);
         let (mut sender, answer) = mailbox::reply();
         let (backend, client, keeps_request) = (self.backend.clone(), self.client.id(), self.keeps_request.get());
         runtime::spawn(async move {

@@ -116,7 +116,7 @@ fn scans_end_when_their_callers_have_left() {
     let node_address = node.address.clone();
     let range = json!({"key": "AA==", "range_end": "AA==", "keys_only": true, "min_mod_revision": 1 << 30}).to_string();
     let of_etcd = format!("POST /v3/kv/range HTTP/1.1\r\nhost: drey\r\ncontent-length: {}\r\n\r\n{range}", range.len());
-    // A range of etcd ends at once, also if it still waits for the memory of its reply.
+    // A range of etcd ends at once.
     for (request, scans_max) in [("SELECT etcd\r\nKEYS *none\r\n", CALLERS / 3), (&of_etcd, CALLERS / 20)] {
         let pause = || std::thread::sleep(Duration::from_secs(1));
         let (callers, cost) = node.measure(request, || {
