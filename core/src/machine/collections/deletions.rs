@@ -4,8 +4,9 @@
 //! store cannot tell that, because a collection also ends with its last element. Nor can the feed, which
 //! a busy queue fills in seconds, and which lacks the deletion of a key that the pop has emptied.
 //!
-//! A round runs before its entry is applied, so a deletion in between comes before its pops, although
-//! their view lacks it. An applied deletion therefore stands directly behind the last applied round of its bucket.
+//! A round reads a view of the store, and its entry is applied later. A deletion that is applied in
+//! between is missing from that view, but the log puts it before the round's pops. So an applied
+//! deletion counts only against the pops of the rounds that its bucket has applied before it.
 //!
 //! The deletions are only in memory, and differ between replicas. So only tasks may read them, never a
 //! write that is being applied.
@@ -46,8 +47,9 @@ pub struct TaskPosition {
 pub(crate) struct Boundary {
     /// No pop before the deletion has a higher position.
     position: TaskPosition,
-    /// The number of the last round before the deletion, and an entry that its successor has in its view. That
-    /// successor comes after the deletion, whatever its position. The entry rules out the numbers of earlier leaders.
+    /// Identifies the round that may have started while the last round before the deletion was still committing. Its
+    /// pops come after the deletion, although their positions are lower. It has this number as its predecessor, and
+    /// this entry in its view. The entry is needed because an earlier leader may have used the same number.
     overlapped: Option<(u64, LogIndex)>,
 }
 
@@ -196,25 +198,22 @@ impl Applier<'_> {
         push(&mut self.machine.deletions.lock().of_buckets, ending);
     }
 
-    /// Applies a command, and notes it if it is a round that uses collections. The deletions of such a round count as
-    /// later than its own pops, because its write does not tell their order.
+    /// Applies a command, and notes it if it is a round that uses collections.
+    ///
+    /// The write of a round does not tell whether its deletions came before or after its pops. They count as earlier
+    /// here, which loses no element. The node that ran the round has noted their exact positions.
     pub(in crate::machine) fn apply_and_note_round(&mut self, command: &Command, link: Option<Link>) -> Answer {
         let bucket = matches!(command.write, Write::Edits(_)).then(|| self.machine.bucket(&command.bucket));
         let Some(Ok(bucket)) = bucket else { return self.apply_command(command) };
         let data_version = bucket.data_version();
         let position = self.position(self.next_version(), 0);
-        let last_rounds = &mut self.machine.last_rounds.by_data_version;
-        let former = last_rounds.get(&data_version).copied();
-        // At most two rounds are in flight, so the successor of this one has seen the one before.
-        let seen = former.map_or(LogIndex(0), |former| LogIndex(former.position.applied.0 + 1));
-        last_rounds.insert(data_version, Boundary { position, overlapped: link.map(|link| (link.number, seen)) });
         let answer = self.apply_command(command);
-        if !matches!(answer, Ok(Ok(Reply::Txn { succeeded: true, .. }))) {
+        if matches!(answer, Ok(Ok(Reply::Txn { succeeded: true, .. }))) {
             let last_rounds = &mut self.machine.last_rounds.by_data_version;
-            match former {
-                Some(former) => last_rounds.insert(data_version, former),
-                None => last_rounds.remove(&data_version),
-            };
+            // At most two rounds are in flight, so the successor of this one has seen the one before.
+            let seen = last_rounds.get(&data_version).map_or(0, |former| former.position.applied.0 + 1);
+            let overlapped = link.map(|link| (link.number, LogIndex(seen)));
+            last_rounds.insert(data_version, Boundary { position, overlapped });
         }
         answer
     }

@@ -36,12 +36,18 @@ fn is_dropped(worker: &Worker, (seen, position): (Version, TaskPosition)) -> boo
 
 /// Applies a round that leaves the bucket as it was. It succeeds if the queue has this version.
 fn commit(worker: &mut Worker, number: u64, predecessor: Option<u64>, version: Version) {
-    let steps = vec![Step::Op(BatchOp::Delete { key: key("other") })];
+    commit_deletion(worker, "other", Link { number, predecessor }, version);
+}
+
+/// Applies a round that deletes a key. It succeeds if the queue has this version.
+fn commit_deletion(worker: &mut Worker, deleted: &'static str, link: Link, version: Version) {
+    let steps = vec![Step::Op(BatchOp::Delete { key: key(deleted) })];
     let edits = Edits { adds_data: false, compare: vec![Expected { key: key("queue"), version }], steps };
     let command = typed::Command { bucket: name(BUCKET), id: None, write: typed::Write::Edits(edits) };
     let mut builder = EntryBuilder::new().in_cluster_of(FORMAT_WITH_BOUNDS);
-    builder.push_with_receipts(&command, &Receipts { link: Some(Link { number, predecessor }), ..Receipts::default() });
-    let (commands, index) = (builder.finish(0, Stamp::default()).into(), worker.group(GROUP).unwrap().applied().0 + 1);
+    builder.push_with_receipts(&command, &Receipts { link: Some(link), ..Receipts::default() });
+    let commands = builder.finish(0, Stamp::default()).into();
+    let index = worker.group(GROUP).unwrap().applied().0 + 1;
     let done =
         worker.run(StorageJob::Apply { group: GROUP, entries: vec![Committed { commands, ..entry(index, &[]) }] });
     assert!(matches!(done, StorageDone::Applied { .. }), "{done:?}");
@@ -79,12 +85,26 @@ fn a_deletion_between_two_overlapping_rounds_follows_only_the_pops_of_the_first(
         // An earlier leader has given a round the same number.
         let of_earlier_leader = pop(worker, 7);
         commit(worker, 8, None, Version(0));
-        let (first, second) = (pop(worker, 0), pop(worker, 7));
+        let first = pop(worker, 0);
+        let second = pop(worker, 7);
         commit(worker, 7, None, Version(0));
         worker.apply_next(&deletion);
         commit(worker, 8, Some(7), Version(0));
         let dropped = [of_earlier_leader, first, second].map(|pop| is_dropped(worker, pop));
         assert_eq!(dropped, [true, true, false], "{deletion:?}");
+    }
+}
+
+#[test]
+fn the_deletion_in_the_write_of_a_round_follows_only_the_pops_of_earlier_rounds() {
+    for overlaps in [false, true] {
+        let worker = &mut with_bucket();
+        let earlier = pop(worker, 0);
+        let overlapping = pop(worker, 1);
+        commit(worker, 1, None, Version(0));
+        let own = if overlaps { overlapping } else { pop(worker, 0) };
+        commit_deletion(worker, "queue", Link { number: 2, predecessor: overlaps.then_some(1) }, Version(0));
+        assert_eq!([earlier, own].map(|pop| is_dropped(worker, pop)), [true, false], "overlaps: {overlaps}");
     }
 }
 
@@ -100,7 +120,8 @@ fn a_bucket_that_is_emptied_after_a_restart_drops_the_earlier_pops() {
 
 #[test]
 fn a_bucket_that_is_emptied_after_a_snapshot_drops_the_pops_in_that_snapshot() {
-    let (leader, follower) = (&mut with_bucket(), &mut target());
+    let leader = &mut with_bucket();
+    let follower = &mut target();
     let pop = pop(leader, 0);
     commit(leader, 1, None, Version(0));
     transfer(leader, follower, 1 << 20);
