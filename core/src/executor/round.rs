@@ -14,6 +14,7 @@ use crate::collection::write::{Expected, Step};
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{FORMER_VALUE_BYTES_MAX, KEPT_REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
+use crate::machine::deletions::RoundDeletions;
 use crate::machine::rounds::receipts::{RECEIPT_HEADER_BYTES, Receipt, Receipts};
 use crate::name::BucketName;
 use crate::operation::replication::{ReplicationStep, Token};
@@ -140,6 +141,7 @@ pub(crate) struct RoundWrite {
     /// The token and the progress, if the round is a step of an import.
     advance: Option<(Token, Bytes)>,
     pub receipts: Receipts,
+    pub deletions: RoundDeletions,
     /// No comparison covers a range, so the write needs a fence.
     pub has_scanned: bool,
     /// Whether its view shows a bucket that is below its maximum size, and may have reached it since.
@@ -276,6 +278,7 @@ impl FinishedRound {
                 };
                 write.receipts.list.push(Receipt { id, reply: is_kept.then(|| reply.clone()) });
             }
+            overlay.note_deletions(&mut write.deletions);
             write.edits.compare.extend(compare);
             write.edits.steps.extend(steps);
             write.edits.adds_data |= adds_data;

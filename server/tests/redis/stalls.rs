@@ -143,6 +143,22 @@ fn only_plain_undelivered_pops_of_undeleted_keys_are_undone() {
 }
 
 #[test]
+fn a_deletion_that_was_rolled_back_or_came_first_does_not_drop_a_pop() {
+    let (cluster, mut observer) = start_with_ballast();
+    for key in ["aborted", "refilled", "purged"] {
+        assert_eq!(observer.request(&format!("RPUSH {key} a b")), ":2");
+    }
+    let pops = "LPOP aborted\nDEL refilled\nRPUSH refilled c d\nLPOP refilled\nLPOP purged\nDEL purged";
+    let client = run_unanswered(&cluster, &mut observer, pops);
+    assert!(observer.request("EVAL \"redis.call('DEL', 'aborted') redis.missing()\" 0").starts_with("-ERR"));
+    assert_eq!(observer.request("LRANGE aborted 0 -1"), "b");
+    drop(client);
+    wait_for(&mut observer, "LRANGE aborted 0 -1", "a b");
+    wait_for(&mut observer, "LRANGE refilled 0 -1", "c d");
+    assert_eq!(observer.request("EXISTS purged"), ":0");
+}
+
+#[test]
 fn the_pops_of_logged_rounds_are_undone_in_their_order() {
     let (cluster, mut observer) = start_with_ballast();
     let numbers = (0..60).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");

@@ -147,6 +147,8 @@ impl Overlay {
         (self.is_worker, self.edit_bytes_max, self.head_bytes) = (false, None, 0);
         self.rights = None;
         self.has_trespassed = false;
+        self.deletions.clear();
+        self.pending.deletions = 0;
         task.waiter.into_iter().for_each(|waiter| self.waiters.remove(waiter));
     }
 

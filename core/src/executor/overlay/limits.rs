@@ -28,6 +28,7 @@ pub(super) struct Savepoint {
     replaced: BTreeMap<Key, Option<Pending>>,
     bytes: usize,
     steps: usize,
+    deletions: usize,
     growth: i64,
 }
 
@@ -190,6 +191,7 @@ impl TaskView for Overlay {
         while savepoint.replaced.pop_first().is_some() {}
         savepoint.bytes = self.pending.bytes;
         savepoint.steps = self.pending.steps;
+        savepoint.deletions = self.pending.deletions;
         savepoint.growth = self.pending.growth;
     }
 
@@ -206,7 +208,9 @@ impl TaskView for Overlay {
         self.pending.bytes = self.savepoint.bytes;
         self.pending.steps = self.savepoint.steps;
         self.pending.growth = self.savepoint.growth;
+        self.pending.deletions = self.savepoint.deletions;
         self.steps.truncate(self.savepoint.steps);
+        self.deletions.truncate(self.savepoint.deletions);
     }
 
     fn held_bytes(&self) -> usize {

@@ -18,12 +18,12 @@ use super::predecessor::Predecessor;
 use super::source::{Reads, Source, ViewHead};
 use super::waiters::{Waiter, Waiters};
 use crate::Version;
-use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
+use crate::collection::{Edits, Kind};
 use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
 use crate::machine::CARRIED_TTL;
-use crate::machine::deletions::{Boundary, Deleted};
+use crate::machine::deletions::{DELETIONS_MAX, Deleted, RoundDeletions};
 use crate::machine::rounds::links::OF_PREDECESSOR;
 use crate::name::{Key, KeyRange};
 use crate::operation::replication::Token;
@@ -47,6 +47,8 @@ pub struct Writes {
     bytes: usize,
     /// The length of [`Overlay::steps`].
     steps: usize,
+    /// The length of [`Overlay::deletions`].
+    deletions: usize,
     /// How many bytes the collections have gained.
     growth: i64,
 }
@@ -78,6 +80,8 @@ pub struct Overlay {
     heads: BTreeMap<Key, ViewHead>,
     /// The writes of the current task that come before those in [`Writes::by_key`].
     steps: Vec<Step>,
+    /// The deletions of the current task that keep earlier pops from going back.
+    deletions: Vec<Deletion>,
     pub(super) uses_collections: bool,
     /// The error for a task that writes, if the bucket is importing.
     refusal_of_writes: Option<Error>,
@@ -120,6 +124,15 @@ struct Pending {
     keeps_ttl: bool,
     /// The task has deleted the key before this write. [`Overlay::write`] sets this.
     follows_delete: bool,
+}
+
+/// The deletion of a collection, or of a key that did not exist.
+#[derive(Debug)]
+struct Deletion {
+    key: Key,
+    kind: Option<Kind>,
+    /// The writes of the round before it.
+    writes: u64,
 }
 
 impl Pending {
@@ -285,10 +298,10 @@ impl Overlay {
     pub fn delete(&mut self, key: &Key) -> Result<bool, Unread> {
         let has_value = self.outline(key)?.is_some_and(|outline| outline.collection().is_none());
         let existed = has_value || self.entry(key)?.is_some();
-        match self.head(key) {
-            Some(found) => self.note_deletion(Deleted::Collection(key.as_bytes(), found.head.kind)),
-            None if !existed => self.note_deletion(Deleted::MissingKey(key.as_bytes())),
-            None => {}
+        let kind = self.head(key).map(|found| found.head.kind);
+        if (kind.is_some() || !existed) && self.source.is_some() && self.deletions.len() < DELETIONS_MAX {
+            self.deletions.push(Deletion { key: key.clone(), kind, writes: self.write_count });
+            self.pending.deletions = self.deletions.len();
         }
         if existed {
             self.write(
@@ -308,12 +321,16 @@ impl Overlay {
         Ok(existed)
     }
 
-    /// Later tasks run before a deletion is applied, and the deletion of a missing key never reaches the log.
-    fn note_deletion(&self, deleted: Deleted<'_>) {
-        if let Some(deletions) = self.source.as_ref().and_then(Source::deletions)
-            && let Some((data_version, position)) = self.position()
-        {
-            deletions.note(data_version, deleted, Boundary::at(position));
+    /// Notes the deletions of a task that has joined its round. The log would tell neither their order among the
+    /// round's pops, nor the deletion of a missing key.
+    pub(super) fn note_deletions(&self, round: &mut RoundDeletions) {
+        let Some(source) = &self.source else { return };
+        for Deletion { key, kind, writes } in &self.deletions {
+            let deleted =
+                kind.map_or(Deleted::MissingKey(key.as_bytes()), |kind| Deleted::Collection(key.as_bytes(), kind));
+            if let (Some(all), Some((data_version, position))) = (source.deletions(), source.position(*writes)) {
+                round.note(all, data_version, deleted, position);
+            }
         }
     }
 
@@ -325,6 +342,7 @@ impl Overlay {
     /// Restores the writes of an earlier moment.
     pub fn set_pending(&mut self, pending: Writes) {
         self.steps.truncate(pending.steps);
+        self.deletions.truncate(pending.deletions);
         self.pending = pending;
         self.set_savepoint();
     }

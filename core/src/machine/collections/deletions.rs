@@ -12,6 +12,7 @@
 //! write that is being applied.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -27,7 +28,7 @@ use crate::sorted::SortedMap;
 use crate::types::{LogIndex, Version};
 
 /// The length of each list of deletions.
-const DELETIONS_MAX: usize = 2_048;
+pub(crate) const DELETIONS_MAX: usize = 2_048;
 /// No round has such a number.
 const AFTER_ALL_ROUNDS: u64 = 1 << 63;
 
@@ -44,7 +45,7 @@ pub struct TaskPosition {
 
 /// Separates the pops before a deletion from those after it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Boundary {
+struct Boundary {
     /// No pop before the deletion has a higher position.
     position: TaskPosition,
     /// Identifies the round that may have started while the last round before the deletion was still committing. Its
@@ -54,7 +55,10 @@ pub(crate) struct Boundary {
 }
 
 impl Boundary {
-    pub(crate) fn at(position: TaskPosition) -> Boundary {
+    const BEFORE_ALL_POPS: Boundary =
+        Boundary { position: TaskPosition { applied: LogIndex(0), predecessor: 0, writes: 0 }, overlapped: None };
+
+    fn at(position: TaskPosition) -> Boundary {
         Boundary { position, overlapped: None }
     }
 
@@ -103,10 +107,49 @@ pub(crate) struct Deletions(Arc<Mutex<Lists>>);
 
 #[derive(Debug, Default)]
 struct Lists {
-    of_collections: VecDeque<(u64, Boundary)>,
+    of_collections: VecDeque<Note>,
     /// A cache deletes missing keys all the time, which must not push out the other deletions.
-    of_missing_keys: VecDeque<(u64, Boundary)>,
+    of_missing_keys: VecDeque<Note>,
     of_buckets: VecDeque<Ending>,
+}
+
+#[derive(Debug)]
+struct Note {
+    fingerprint: u64,
+    boundary: Boundary,
+    /// Only the deletions of a round have this flag. See [`RoundDeletions`].
+    is_withdrawn: Option<Arc<AtomicBool>>,
+}
+
+impl Note {
+    fn follows(&self, pop: TaskPosition) -> bool {
+        self.boundary.follows(pop) && !self.is_withdrawn.as_ref().is_some_and(|flag| flag.load(Ordering::Acquire))
+    }
+}
+
+/// The deletions of a round's tasks. They count at once, because later tasks run before the round is applied. Dropping
+/// this withdraws them, so a round that ends in any way other than its success has deleted nothing.
+#[derive(Debug, Default)]
+pub(crate) struct RoundDeletions {
+    is_withdrawn: Option<Arc<AtomicBool>>,
+}
+
+impl RoundDeletions {
+    pub(crate) fn note(&mut self, all: &Deletions, data_version: Version, deleted: Deleted<'_>, at: TaskPosition) {
+        let is_withdrawn = Arc::clone(self.is_withdrawn.get_or_insert_default());
+        all.note(data_version, deleted, Boundary::at(at), Some(is_withdrawn));
+    }
+
+    /// Lets the deletions stand, because their round has succeeded.
+    pub(crate) fn keep(mut self) {
+        self.is_withdrawn = None;
+    }
+}
+
+impl Drop for RoundDeletions {
+    fn drop(&mut self) {
+        self.is_withdrawn.iter().for_each(|flag| flag.store(true, Ordering::Release));
+    }
 }
 
 /// The moment at which a bucket has lost its keys as a whole: it was emptied, dropped, replaced or renamed.
@@ -125,7 +168,13 @@ fn push<T>(list: &mut VecDeque<T>, deletion: T) {
 }
 
 impl Deletions {
-    pub(crate) fn note(&self, data_version: Version, deleted: Deleted<'_>, boundary: Boundary) {
+    fn note(
+        &self,
+        data_version: Version,
+        deleted: Deleted<'_>,
+        boundary: Boundary,
+        is_withdrawn: Option<Arc<AtomicBool>>,
+    ) {
         let mut lists = self.lock();
         let (list, key) = match deleted {
             Deleted::Collection(key, Kind::List | Kind::Set | Kind::SortedSet) => {
@@ -135,7 +184,7 @@ impl Deletions {
             Deleted::EmptyBucket => (&mut lists.of_collections, None),
             Deleted::MissingKey(key) => (&mut lists.of_missing_keys, Some(key)),
         };
-        push(list, (fingerprint(data_version, key), boundary));
+        push(list, Note { fingerprint: fingerprint(data_version, key), boundary, is_withdrawn });
     }
 
     /// Returns whether a key was deleted after a pop. Takes the data version that the pop has seen, and the present one.
@@ -158,7 +207,7 @@ impl Deletions {
         }
         let wanted = [seen, present].map(|version| [Some(key), None].map(|key| fingerprint(version, key)));
         let mut all = lists.of_collections.iter().chain(&lists.of_missing_keys);
-        all.any(|(deleted, boundary)| wanted.as_flattened().contains(deleted) && boundary.follows(pop))
+        all.any(|note| wanted.as_flattened().contains(&note.fingerprint) && note.follows(pop))
             && !ExtraMutation::DeletionsNotNoted.is_on()
     }
 
@@ -187,7 +236,7 @@ impl Applier<'_> {
         // Without a known round, it is doubtful that a pop has emptied the key, and a doubt must not cost an element.
         if matches!(deleted, Deleted::Collection(..)) || last_rounds.by_data_version.contains_key(&target.data_version)
         {
-            self.machine.deletions.note(target.data_version, deleted, last_rounds.boundary(target.data_version));
+            self.machine.deletions.note(target.data_version, deleted, last_rounds.boundary(target.data_version), None);
         }
     }
 
@@ -207,13 +256,20 @@ impl Applier<'_> {
         let Some(Ok(bucket)) = bucket else { return self.apply_command(command) };
         let data_version = bucket.data_version();
         let position = self.position(self.next_version(), 0);
+        let former = self.machine.last_rounds.by_data_version.get(&data_version).copied();
+        if former.is_none() {
+            // The view of this round may be older than the load, so the load does not separate its pops from earlier ones.
+            self.machine.last_rounds.by_data_version.insert(data_version, Boundary::BEFORE_ALL_POPS);
+        }
         let answer = self.apply_command(command);
+        let last_rounds = &mut self.machine.last_rounds.by_data_version;
         if matches!(answer, Ok(Ok(Reply::Txn { succeeded: true, .. }))) {
-            let last_rounds = &mut self.machine.last_rounds.by_data_version;
             // At most two rounds are in flight, so the successor of this one has seen the one before.
-            let seen = last_rounds.get(&data_version).map_or(0, |former| former.position.applied.0 + 1);
+            let seen = former.map_or(0, |former| former.position.applied.0 + 1);
             let overlapped = link.map(|link| (link.number, LogIndex(seen)));
             last_rounds.insert(data_version, Boundary { position, overlapped });
+        } else if former.is_none() {
+            last_rounds.remove(&data_version);
         }
         answer
     }
@@ -237,11 +293,11 @@ mod tests {
     fn deletions_of_missing_keys_push_out_only_each_other() {
         let at = |index| TaskPosition { applied: LogIndex(index), predecessor: 0, writes: 0 };
         let deletions = Deletions::default();
-        deletions.note(Version(1), Deleted::Collection(b"queue", Kind::List), Boundary::at(at(5)));
-        deletions.note(Version(1), Deleted::MissingKey(b"first"), Boundary::at(at(6)));
+        deletions.note(Version(1), Deleted::Collection(b"queue", Kind::List), Boundary::at(at(5)), None);
+        deletions.note(Version(1), Deleted::MissingKey(b"first"), Boundary::at(at(6)), None);
         assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
         for _ in 0..DELETIONS_MAX {
-            deletions.note(Version(1), Deleted::MissingKey(b"cached"), Boundary::at(at(7)));
+            deletions.note(Version(1), Deleted::MissingKey(b"cached"), Boundary::at(at(7)), None);
         }
         assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
         assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"queue", at(4)));

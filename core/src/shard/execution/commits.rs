@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::executor::predecessor::Predecessor;
 use crate::executor::round::{ExecutorName, Queued, RoundWrite};
 use crate::knobs::Knob;
+use crate::machine::deletions::RoundDeletions;
 use crate::machine::rounds::links::Link;
 use crate::machine::rounds::receipts::Receipts;
 use crate::operation::typed::{Command, Reply};
@@ -49,6 +50,7 @@ pub(super) struct Commit {
     /// Those of its receipts.
     ids: Vec<WriteId>,
     is_below_bound: bool,
+    deletions: RoundDeletions,
 }
 
 impl Shard {
@@ -70,6 +72,7 @@ impl Shard {
             ran,
             ids: write.receipts.list.iter().map(|receipt| receipt.id).collect(),
             is_below_bound: write.is_below_bound,
+            deletions: std::mem::take(&mut write.deletions),
         });
         if let Err(error) = self.commit(now, name, (number, deadline_ms), write, out) {
             self.round_committed(now, (name, number), Err(error), out);
@@ -162,7 +165,8 @@ impl Shard {
         use Error::{BucketNotFound, InvalidArgument, QuotaExceeded};
         let Some(executor) = self.execution.executors.get_mut(name) else { return };
         let commit = executor.commits.extract_if(.., |commit| commit.number == number).next();
-        let Commit { mut ran, ids, began_ms, is_below_bound, .. } = commit.expect("each write has one answer");
+        let Commit { mut ran, ids, began_ms, is_below_bound, deletions, .. } =
+            commit.expect("each write has one answer");
         executor.commit_ms = now.mono_ms.saturating_sub(began_ms);
         let has_won = matches!(answer, Ok(Reply::Txn { succeeded: true, .. }));
         executor.predecessor.take_if(|predecessor| predecessor.number == number || !has_won);
@@ -170,6 +174,7 @@ impl Shard {
         let refusals_max = if is_below_bound { REFUSALS_BELOW_BOUND_MAX } else { 1 };
         match answer {
             _ if has_won => {
+                deletions.keep();
                 executor.size.won();
                 executor.look_ahead.won();
                 executor.writing_rounds = executor.writing_rounds.wrapping_add(1);

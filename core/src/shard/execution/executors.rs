@@ -355,6 +355,7 @@ impl Shard {
             executor.run_again(ran, false);
         } else if write.is_empty() {
             executor.writing_rounds = 0;
+            write.deletions.keep();
             self.end_tasks(now, ran, out);
         } else if is_deposed || (write.has_scanned && !had_fence && name.term.is_some()) {
             executor.run_again_behind_fence(ran);

@@ -4,7 +4,7 @@ use super::snapshots::{target, transfer};
 use super::*;
 use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
-use crate::machine::deletions::TaskPosition;
+use crate::machine::deletions::{Deleted, RoundDeletions, TaskPosition};
 use crate::machine::rounds::links::Link;
 use crate::machine::rounds::receipts::Receipts;
 use crate::name::KeyRange;
@@ -105,6 +105,34 @@ fn the_deletion_in_the_write_of_a_round_follows_only_the_pops_of_earlier_rounds(
         let own = if overlaps { overlapping } else { pop(worker, 0) };
         commit_deletion(worker, "queue", Link { number: 2, predecessor: overlaps.then_some(1) }, Version(0));
         assert_eq!([earlier, own].map(|pop| is_dropped(worker, pop)), [true, false], "overlaps: {overlaps}");
+    }
+}
+
+#[test]
+fn the_deletion_in_the_first_round_after_a_restart_does_not_follow_the_pops_of_that_round() {
+    let mut first = with_bucket();
+    let pop = pop(&first, 0);
+    first.apply_next(&[put(BUCKET, "k", "v")]);
+    let restarted = &mut worker(first.into_store());
+    commit_deletion(restarted, "queue", Link { number: 1, predecessor: None }, Version(0));
+    assert!(!is_dropped(restarted, pop));
+}
+
+#[test]
+fn the_deletions_of_a_round_count_until_it_fails() {
+    for succeeds in [false, true] {
+        let worker = &with_bucket();
+        let (data_version, position) = pop(worker, 0);
+        let all = worker.group(GROUP).unwrap().catalog().deletions;
+        let mut round = RoundDeletions::default();
+        round.note(&all, data_version, Deleted::MissingKey(b"queue"), position);
+        assert!(is_dropped(worker, (data_version, position)));
+        if succeeds {
+            round.keep()
+        } else {
+            drop(round)
+        }
+        assert_eq!(is_dropped(worker, (data_version, position)), succeeds);
     }
 }
 
