@@ -278,9 +278,9 @@ impl FinishedRound {
                 };
                 write.receipts.list.push(Receipt { id, reply: is_kept.then(|| reply.clone()) });
             }
-            overlay.note_deletions(&mut write.deletions);
             write.edits.compare.extend(compare);
             write.edits.steps.extend(steps);
+            overlay.note_deletions(&mut write.deletions, !write.edits.steps.is_empty());
             write.edits.adds_data |= adds_data;
             write.uses_collections |= overlay.uses_collections;
             write.has_scanned |= reads.has_scanned;

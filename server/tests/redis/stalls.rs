@@ -159,6 +159,15 @@ fn a_deletion_that_was_rolled_back_or_came_first_does_not_drop_a_pop() {
 }
 
 #[test]
+fn the_deletion_of_a_round_without_effects_does_not_drop_a_later_pop() {
+    let (cluster, mut observer) = start_with_ballast();
+    let script = "for _ = 1, 9 do redis.call('INCR', 'n') redis.call('DEL', 'n') end return redis.call('DEL', 'jobs')";
+    assert_eq!(observer.request(&format!("EVAL \"{script}\" 0")), ":0");
+    drop(run_unanswered(&cluster, &mut observer, "RPUSH jobs a\nLPOP jobs"));
+    wait_for(&mut observer, "LRANGE jobs 0 -1", "a");
+}
+
+#[test]
 fn the_pops_of_logged_rounds_are_undone_in_their_order() {
     let (cluster, mut observer) = start_with_ballast();
     let numbers = (0..60).map(|number| number.to_string()).collect::<Vec<_>>().join(" ");

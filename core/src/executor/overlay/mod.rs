@@ -323,12 +323,15 @@ impl Overlay {
 
     /// Notes the deletions of a task that has joined its round. The log would tell neither their order among the
     /// round's pops, nor the deletion of a missing key.
-    pub(super) fn note_deletions(&self, round: &mut RoundDeletions) {
+    ///
+    /// A round without effects gets no entry, so the next one has the same positions. Its deletions must come before them.
+    pub(super) fn note_deletions(&self, round: &mut RoundDeletions, has_effects: bool) {
         let Some(source) = &self.source else { return };
         for Deletion { key, kind, writes } in &self.deletions {
             let deleted =
                 kind.map_or(Deleted::MissingKey(key.as_bytes()), |kind| Deleted::Collection(key.as_bytes(), kind));
-            if let (Some(all), Some((data_version, position))) = (source.deletions(), source.position(*writes)) {
+            let writes = if has_effects { *writes } else { 0 };
+            if let (Some(all), Some((data_version, position))) = (source.deletions(), source.position(writes)) {
                 round.note(all, data_version, deleted, position);
             }
         }

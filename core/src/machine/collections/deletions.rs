@@ -107,10 +107,15 @@ pub(crate) struct Deletions(Arc<Mutex<Lists>>);
 
 #[derive(Debug, Default)]
 struct Lists {
+    keys: KeyDeletions,
+    of_buckets: VecDeque<Ending>,
+}
+
+#[derive(Debug, Default)]
+pub(in crate::machine) struct KeyDeletions {
     of_collections: VecDeque<Note>,
     /// A cache deletes missing keys all the time, which must not push out the other deletions.
     of_missing_keys: VecDeque<Note>,
-    of_buckets: VecDeque<Ending>,
 }
 
 #[derive(Debug)]
@@ -137,7 +142,7 @@ pub(crate) struct RoundDeletions {
 impl RoundDeletions {
     pub(crate) fn note(&mut self, all: &Deletions, data_version: Version, deleted: Deleted<'_>, at: TaskPosition) {
         let is_withdrawn = Arc::clone(self.is_withdrawn.get_or_insert_default());
-        all.note(data_version, deleted, Boundary::at(at), Some(is_withdrawn));
+        all.lock().keys.note(data_version, deleted, Boundary::at(at), Some(is_withdrawn));
     }
 
     /// Lets the deletions stand, because their round has succeeded.
@@ -167,24 +172,33 @@ fn push<T>(list: &mut VecDeque<T>, deletion: T) {
     list.push_back(deletion);
 }
 
-impl Deletions {
+impl KeyDeletions {
     fn note(
-        &self,
+        &mut self,
         data_version: Version,
         deleted: Deleted<'_>,
         boundary: Boundary,
         is_withdrawn: Option<Arc<AtomicBool>>,
     ) {
-        let mut lists = self.lock();
         let (list, key) = match deleted {
-            Deleted::Collection(key, Kind::List | Kind::Set | Kind::SortedSet) => {
-                (&mut lists.of_collections, Some(key))
-            }
+            Deleted::Collection(key, Kind::List | Kind::Set | Kind::SortedSet) => (&mut self.of_collections, Some(key)),
             Deleted::Collection(..) => return,
-            Deleted::EmptyBucket => (&mut lists.of_collections, None),
-            Deleted::MissingKey(key) => (&mut lists.of_missing_keys, Some(key)),
+            Deleted::EmptyBucket => (&mut self.of_collections, None),
+            Deleted::MissingKey(key) => (&mut self.of_missing_keys, Some(key)),
         };
         push(list, Note { fingerprint: fingerprint(data_version, key), boundary, is_withdrawn });
+    }
+}
+
+impl Deletions {
+    /// Takes the deletions of a command that can no longer be rolled back.
+    pub(in crate::machine) fn extend(&self, new: KeyDeletions) {
+        if new.of_collections.is_empty() && new.of_missing_keys.is_empty() {
+            return;
+        }
+        let keys = &mut self.lock().keys;
+        new.of_collections.into_iter().for_each(|note| push(&mut keys.of_collections, note));
+        new.of_missing_keys.into_iter().for_each(|note| push(&mut keys.of_missing_keys, note));
     }
 
     /// Returns whether a key was deleted after a pop. Takes the data version that the pop has seen, and the present one.
@@ -206,7 +220,7 @@ impl Deletions {
             }
         }
         let wanted = [seen, present].map(|version| [Some(key), None].map(|key| fingerprint(version, key)));
-        let mut all = lists.of_collections.iter().chain(&lists.of_missing_keys);
+        let mut all = lists.keys.of_collections.iter().chain(&lists.keys.of_missing_keys);
         all.any(|note| wanted.as_flattened().contains(&note.fingerprint) && note.follows(pop))
             && !ExtraMutation::DeletionsNotNoted.is_on()
     }
@@ -231,12 +245,16 @@ fn name_hash(bucket: &BucketName) -> u64 {
 }
 
 impl Applier<'_> {
-    pub(in crate::machine) fn note_deletion(&self, target: &TargetBucket, deleted: Deleted<'_>) {
+    pub(in crate::machine) fn note_deletion(&mut self, target: &TargetBucket, deleted: Deleted<'_>) {
         let last_rounds = &self.machine.last_rounds;
         // Without a known round, it is doubtful that a pop has emptied the key, and a doubt must not cost an element.
         if matches!(deleted, Deleted::Collection(..)) || last_rounds.by_data_version.contains_key(&target.data_version)
         {
-            self.machine.deletions.note(target.data_version, deleted, last_rounds.boundary(target.data_version), None);
+            let boundary = last_rounds.boundary(target.data_version);
+            match &mut self.undo {
+                Some(undo) => undo.deletions.note(target.data_version, deleted, boundary, None),
+                None => self.machine.deletions.lock().keys.note(target.data_version, deleted, boundary, None),
+            }
         }
     }
 
@@ -293,11 +311,11 @@ mod tests {
     fn deletions_of_missing_keys_push_out_only_each_other() {
         let at = |index| TaskPosition { applied: LogIndex(index), predecessor: 0, writes: 0 };
         let deletions = Deletions::default();
-        deletions.note(Version(1), Deleted::Collection(b"queue", Kind::List), Boundary::at(at(5)), None);
-        deletions.note(Version(1), Deleted::MissingKey(b"first"), Boundary::at(at(6)), None);
+        deletions.lock().keys.note(Version(1), Deleted::Collection(b"queue", Kind::List), Boundary::at(at(5)), None);
+        deletions.lock().keys.note(Version(1), Deleted::MissingKey(b"first"), Boundary::at(at(6)), None);
         assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
         for _ in 0..DELETIONS_MAX {
-            deletions.note(Version(1), Deleted::MissingKey(b"cached"), Boundary::at(at(7)), None);
+            deletions.lock().keys.note(Version(1), Deleted::MissingKey(b"cached"), Boundary::at(at(7)), None);
         }
         assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
         assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"queue", at(4)));

@@ -9,6 +9,7 @@ use super::undo_log::Observer;
 use super::{UndoLog, change_bytes};
 use crate::machine::applier::{Applier, TargetBucket};
 use crate::machine::collections::Heap;
+use crate::machine::deletions::KeyDeletions;
 use crate::machine::history::Savepoint;
 use crate::store::{Outline, Read, StoreError, VisitOutline, WriteSet, scan_outlines_with_changes, scan_with_changes};
 use crate::types::Version;
@@ -49,6 +50,8 @@ pub(in crate::machine) struct Undo {
     history: Option<Savepoint>,
     /// The heap of the bucket, with its data version.
     heap: (Version, Option<Heap>),
+    /// The command's deletions, which count against undelivered pops only once it commits.
+    pub(in crate::machine) deletions: KeyDeletions,
 }
 
 /// The deletions that a spill leaves pending.
@@ -211,12 +214,15 @@ impl Applier<'_> {
             changes: self.changes.len(),
             history: self.savepoint(target.name),
             heap: (target.data_version, self.machine.heaps.get(&target.data_version).copied()),
+            deletions: KeyDeletions::default(),
         });
     }
 
     /// Ends a command that is not refused.
     pub(in crate::machine) fn commit(&mut self) {
-        self.undo = None;
+        if let Some(undo) = self.undo.take() {
+            self.machine.deletions.extend(undo.deletions);
+        }
     }
 
     /// Restores all keys that the command has changed.

@@ -137,6 +137,19 @@ fn the_deletions_of_a_round_count_until_it_fails() {
 }
 
 #[test]
+fn the_deletion_in_a_batch_counts_only_if_the_batch_is_applied() {
+    for (counter, is_applied) in [("text", false), ("1", true)] {
+        let worker = &mut with_bucket();
+        worker.apply_next(&[put(BUCKET, "counter", counter)]);
+        let pop = pop(worker, 0);
+        commit(worker, 1, None, Version(0));
+        let ops = vec![BatchOp::Delete { key: key("queue") }, BatchOp::Increment { key: key("counter"), by: 1 }];
+        worker.apply_next(&[Command { write: Write::Batch { ops }, ..create(BUCKET) }]);
+        assert_eq!(is_dropped(worker, pop), is_applied);
+    }
+}
+
+#[test]
 fn a_bucket_that_is_emptied_after_a_restart_drops_the_earlier_pops() {
     let mut first = with_bucket();
     let pop = pop(&first, 0);
