@@ -146,10 +146,10 @@ def freeze_one(cluster, disks, services, writers):
     """Freezes one disk. Writes continue on the quorum of the other two, and leadership moves away
     from the frozen node. Linearizable reads through it continue as well.
     """
-    service = services["n3"]
-    leaders = {bucket: service.leader(bucket) for bucket in BUCKETS}
-    name = max(disks, key=list(leaders.values()).count)
-    led = [bucket for bucket in BUCKETS if leaders[bucket] == name]
+    service, name = services["n3"], "n1"
+    subprocess.run([PROGRAM, "--server", cluster.nodes[2].address, "transfer", name], capture_output=True, check=True)
+    led = [bucket for bucket in BUCKETS if service.leader(bucket) == name]
+    check(bool(led), f"{name} leads before its disk freezes")
     disks[name].freeze()
     frozen_at = time.monotonic()
     served_again(writers, frozen_at, f"with the disk of {name} frozen, which leads {len(led)} of {len(BUCKETS)} buckets")
