@@ -92,6 +92,7 @@ pub(super) struct Executor {
 }
 
 #[derive(Default)]
+#[expect(clippy::large_enum_variant, reason = "an executor has one")]
 enum Step {
     #[default]
     Idle,
