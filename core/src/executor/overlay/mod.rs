@@ -6,6 +6,7 @@
 
 pub(super) mod bound;
 mod collections;
+mod deletions;
 pub(super) mod limits;
 
 use std::collections::btree_map::Entry::{Occupied, Vacant};
@@ -18,12 +19,12 @@ use super::predecessor::Predecessor;
 use super::source::{Reads, Source, ViewHead};
 use super::waiters::{Waiter, Waiters};
 use crate::Version;
+use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
-use crate::collection::{Edits, Kind};
 use crate::error::Error;
 use crate::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX};
 use crate::machine::CARRIED_TTL;
-use crate::machine::deletions::{DELETIONS_MAX, Deleted, RoundDeletions};
+use crate::machine::deletions::{Deleted, DeletedKey, TaskPosition};
 use crate::machine::rounds::links::OF_PREDECESSOR;
 use crate::name::{Key, KeyRange};
 use crate::operation::replication::Token;
@@ -81,7 +82,7 @@ pub struct Overlay {
     /// The writes of the current task that come before those in [`Writes::by_key`].
     steps: Vec<Step>,
     /// The deletions of the current task that keep earlier pops from going back.
-    deletions: Vec<Deletion>,
+    deletions: Vec<(DeletedKey, TaskPosition)>,
     pub(super) uses_collections: bool,
     /// The error for a task that writes, if the bucket is importing.
     refusal_of_writes: Option<Error>,
@@ -124,15 +125,6 @@ struct Pending {
     keeps_ttl: bool,
     /// The task has deleted the key before this write. [`Overlay::write`] sets this.
     follows_delete: bool,
-}
-
-/// The deletion of a collection, or of a key that did not exist.
-#[derive(Debug)]
-struct Deletion {
-    key: Key,
-    kind: Option<Kind>,
-    /// The writes of the round before it.
-    writes: u64,
 }
 
 impl Pending {
@@ -298,10 +290,10 @@ impl Overlay {
     pub fn delete(&mut self, key: &Key) -> Result<bool, Unread> {
         let has_value = self.outline(key)?.is_some_and(|outline| outline.collection().is_none());
         let existed = has_value || self.entry(key)?.is_some();
-        let kind = self.head(key).map(|found| found.head.kind);
-        if (kind.is_some() || !existed) && self.source.is_some() && self.deletions.len() < DELETIONS_MAX {
-            self.deletions.push(Deletion { key: key.clone(), kind, writes: self.write_count });
-            self.pending.deletions = self.deletions.len();
+        match self.head(key) {
+            Some(found) => self.add_deletion(Deleted::Collection(key.as_bytes(), found.head.kind)),
+            None if !existed => self.add_deletion(Deleted::MissingKey(key.as_bytes())),
+            None => {}
         }
         if existed {
             self.write(
@@ -319,22 +311,6 @@ impl Overlay {
             );
         }
         Ok(existed)
-    }
-
-    /// Notes the deletions of a task that has joined its round. The log would tell neither their order among the
-    /// round's pops, nor the deletion of a missing key.
-    ///
-    /// A round without effects gets no entry, so the next one has the same positions. Its deletions must come before them.
-    pub(super) fn note_deletions(&self, round: &mut RoundDeletions, has_effects: bool) {
-        let Some(source) = &self.source else { return };
-        for Deletion { key, kind, writes } in &self.deletions {
-            let deleted =
-                kind.map_or(Deleted::MissingKey(key.as_bytes()), |kind| Deleted::Collection(key.as_bytes(), kind));
-            let writes = if has_effects { *writes } else { 0 };
-            if let (Some(all), Some((data_version, position))) = (source.deletions(), source.position(writes)) {
-                round.note(all, data_version, deleted, position);
-            }
-        }
     }
 
     /// Returns the writes so far.

@@ -101,6 +101,26 @@ pub(crate) enum Deleted<'a> {
     EmptyBucket,
 }
 
+impl Deleted<'_> {
+    /// Returns None for a kind of collection whose pops never go back.
+    pub(crate) fn identify(self, data_version: Version) -> Option<DeletedKey> {
+        let (key, was_missing) = match self {
+            Deleted::Collection(key, Kind::List | Kind::Set | Kind::SortedSet) => (Some(key), false),
+            Deleted::Collection(..) => return None,
+            Deleted::EmptyBucket => (None, false),
+            Deleted::MissingKey(key) => (Some(key), true),
+        };
+        Some(DeletedKey { fingerprint: fingerprint(data_version, key), was_missing })
+    }
+}
+
+/// Identifies what a deletion has found, without the memory of its key.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeletedKey {
+    fingerprint: u64,
+    was_missing: bool,
+}
+
 /// A machine shares its deletions with its views.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deletions(Arc<Mutex<Lists>>);
@@ -132,17 +152,19 @@ impl Note {
     }
 }
 
-/// The deletions of a round's tasks. They count at once, because later tasks run before the round is applied. Dropping
-/// this withdraws them, so a round that ends in any way other than its success has deleted nothing.
+/// Ties the deletions of a round's tasks to the outcome of that round.
+///
+/// A deletion counts as soon as it is noted, because later tasks run before the round is applied. Unless
+/// [`RoundDeletions::keep`] is called, dropping this value withdraws the deletions again.
 #[derive(Debug, Default)]
 pub(crate) struct RoundDeletions {
     is_withdrawn: Option<Arc<AtomicBool>>,
 }
 
 impl RoundDeletions {
-    pub(crate) fn note(&mut self, all: &Deletions, data_version: Version, deleted: Deleted<'_>, at: TaskPosition) {
+    pub(crate) fn note(&mut self, all: &Deletions, key: DeletedKey, position: TaskPosition) {
         let is_withdrawn = Arc::clone(self.is_withdrawn.get_or_insert_default());
-        all.lock().keys.note(data_version, deleted, Boundary::at(at), Some(is_withdrawn));
+        all.lock().keys.note(key, Boundary::at(position), Some(is_withdrawn));
     }
 
     /// Lets the deletions stand, because their round has succeeded.
@@ -173,20 +195,9 @@ fn push<T>(list: &mut VecDeque<T>, deletion: T) {
 }
 
 impl KeyDeletions {
-    fn note(
-        &mut self,
-        data_version: Version,
-        deleted: Deleted<'_>,
-        boundary: Boundary,
-        is_withdrawn: Option<Arc<AtomicBool>>,
-    ) {
-        let (list, key) = match deleted {
-            Deleted::Collection(key, Kind::List | Kind::Set | Kind::SortedSet) => (&mut self.of_collections, Some(key)),
-            Deleted::Collection(..) => return,
-            Deleted::EmptyBucket => (&mut self.of_collections, None),
-            Deleted::MissingKey(key) => (&mut self.of_missing_keys, Some(key)),
-        };
-        push(list, Note { fingerprint: fingerprint(data_version, key), boundary, is_withdrawn });
+    fn note(&mut self, key: DeletedKey, boundary: Boundary, is_withdrawn: Option<Arc<AtomicBool>>) {
+        let list = if key.was_missing { &mut self.of_missing_keys } else { &mut self.of_collections };
+        push(list, Note { fingerprint: key.fingerprint, boundary, is_withdrawn });
     }
 }
 
@@ -248,12 +259,14 @@ impl Applier<'_> {
     pub(in crate::machine) fn note_deletion(&mut self, target: &TargetBucket, deleted: Deleted<'_>) {
         let last_rounds = &self.machine.last_rounds;
         // Without a known round, it is doubtful that a pop has emptied the key, and a doubt must not cost an element.
-        if matches!(deleted, Deleted::Collection(..)) || last_rounds.by_data_version.contains_key(&target.data_version)
+        if (matches!(deleted, Deleted::Collection(..))
+            || last_rounds.by_data_version.contains_key(&target.data_version))
+            && let Some(key) = deleted.identify(target.data_version)
         {
             let boundary = last_rounds.boundary(target.data_version);
             match &mut self.undo {
-                Some(undo) => undo.deletions.note(target.data_version, deleted, boundary, None),
-                None => self.machine.deletions.lock().keys.note(target.data_version, deleted, boundary, None),
+                Some(undo) => undo.deletions.note(key, boundary, None),
+                None => self.machine.deletions.lock().keys.note(key, boundary, None),
             }
         }
     }
@@ -311,11 +324,14 @@ mod tests {
     fn deletions_of_missing_keys_push_out_only_each_other() {
         let at = |index| TaskPosition { applied: LogIndex(index), predecessor: 0, writes: 0 };
         let deletions = Deletions::default();
-        deletions.lock().keys.note(Version(1), Deleted::Collection(b"queue", Kind::List), Boundary::at(at(5)), None);
-        deletions.lock().keys.note(Version(1), Deleted::MissingKey(b"first"), Boundary::at(at(6)), None);
+        let note = |deleted: Deleted<'_>, index| {
+            deletions.lock().keys.note(deleted.identify(Version(1)).unwrap(), Boundary::at(at(index)), None);
+        };
+        note(Deleted::Collection(b"queue", Kind::List), 5);
+        note(Deleted::MissingKey(b"first"), 6);
         assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
         for _ in 0..DELETIONS_MAX {
-            deletions.lock().keys.note(Version(1), Deleted::MissingKey(b"cached"), Boundary::at(at(7)), None);
+            note(Deleted::MissingKey(b"cached"), 7);
         }
         assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
         assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"queue", at(4)));

@@ -125,7 +125,7 @@ fn the_deletions_of_a_round_count_until_it_fails() {
         let (data_version, position) = pop(worker, 0);
         let all = worker.group(GROUP).unwrap().catalog().deletions;
         let mut round = RoundDeletions::default();
-        round.note(&all, data_version, Deleted::MissingKey(b"queue"), position);
+        round.note(&all, Deleted::MissingKey(b"queue").identify(data_version).unwrap(), position);
         assert!(is_dropped(worker, (data_version, position)));
         if succeeds {
             round.keep()
