@@ -132,6 +132,7 @@ mutations! {
     QuorumIgnoresFence = 180, "a node that still has a quorum goes on after it has heard of a forced promotion";
     StandbyNeedsNoQuorum = 181, "a member without a vote counts as in touch with its group, even while it is cut off";
     PromotionKeepsVersions = 182, "after a forced promotion, versions continue from those of the standby";
+    RolledBackDeletionCounts = 183, "a deletion that its task has rolled back keeps an undelivered pop from going back";
 }
 
 impl ExtraMutation {

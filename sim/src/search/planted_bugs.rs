@@ -78,7 +78,7 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::WaitersNotWoken, "a push wakes the first blocked client", 0),
     bug(Mutation::BufferNotRead, "a collection has the elements of its model", 4),
     bug(Mutation::LargeWriteHalved, ENTRIES, 28),
-    bug(Mutation::FailedPredecessorIgnored, ENTRIES, 13),
+    bug(Mutation::FailedPredecessorIgnored, ENTRIES, 84),
 ];
 
 /// The bugs whose mutations a [`PlantedBug`] cannot name, each with its invariant and its seed.
@@ -105,8 +105,9 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::LockDelayIgnored, ENTRIES, 0),
     (ExtraMutation::RestartingVoterLeaves, "a leaving voter that restarts is not taken for dead", 25),
     (ExtraMutation::ChangeNeedsNoQuorum, "a change of the voters leaves a quorum that has the data", 12),
-    (ExtraMutation::CopyRestoredByDefault, "a restore takes the fork of the original by default, or asks", 13),
+    (ExtraMutation::CopyRestoredByDefault, "a restore takes the fork of the original by default, or asks", 5),
     (ExtraMutation::DeletionsNotNoted, "an undelivered pop goes back unless its key was deleted", 13),
+    (ExtraMutation::RolledBackDeletionCounts, "an undelivered pop goes back unless its key was deleted", 47),
     (ExtraMutation::CollectionsNotAged, CONTENTS, 0),
     (ExtraMutation::HeartbeatsWaitBehindData, "neither load nor an election makes a node unready", 23),
     (ExtraMutation::HeardLeaderIsInReach, "a ready node serves every group that has a quorum", 64),

@@ -12,6 +12,7 @@ use crate::executor::meter::TimeCheck;
 use crate::executor::source::Source;
 use crate::limits::BATCH_BYTES_MAX;
 use crate::machine::deletions::TaskPosition;
+use crate::mutation::ExtraMutation;
 use crate::name::Key;
 use crate::operation::replication::Token;
 use crate::operation::typed::Entry;
@@ -210,7 +211,9 @@ impl TaskView for Overlay {
         self.pending.growth = self.savepoint.growth;
         self.pending.deletions = self.savepoint.deletions;
         self.steps.truncate(self.savepoint.steps);
-        self.deletions.truncate(self.savepoint.deletions);
+        if !ExtraMutation::RolledBackDeletionCounts.is_on() {
+            self.deletions.truncate(self.savepoint.deletions);
+        }
     }
 
     fn held_bytes(&self) -> usize {

@@ -1,6 +1,6 @@
 //! A workload whose clients pop elements, and later put them back, as a node does if the reply to a pop has reached
 //! no client. An element goes back unless its list was deleted in between. Each deletion also increments a counter,
-//! which tells the tasks what has really happened.
+//! which tells the tasks what has really happened. Tasks delete the list too, and roll some of those deletions back.
 
 use bytes::{Buf, Bytes};
 use drey_core::collection::Kind;
@@ -23,8 +23,10 @@ const INVARIANT: &str = "an undelivered pop goes back unless its key was deleted
 const LIST: &[u8] = b"list";
 const MARKER: &[u8] = b"marker";
 const DELETIONS: &[u8] = b"deletions";
+/// These have a counter of their own, because a later leader may miss them.
+const TASK_DELETIONS: &[u8] = b"deletions of tasks";
 /// The size of the description of a pop.
-const POP_BYTES: usize = 5 * size_of::<u64>();
+const POP_BYTES: usize = 6 * size_of::<u64>();
 
 fn bucket() -> BucketName {
     BucketName::new("returned-pops").expect("a good name")
@@ -42,20 +44,33 @@ impl Interpreter {
         self.own_pops.clear();
     }
 
-    /// Pushes one or two elements, and pops one. Replies with the description of that pop.
+    /// May delete the list. Then pushes one or two elements, and pops one. Replies with the description of that pop.
     pub(crate) fn pop(&mut self, number: u64, view: &mut Overlay) -> Result<Bytes, Stop> {
         // The marker keeps the bucket from being empty after a pop, because its emptying would then leave no trace.
         if view.get(&key(MARKER))?.is_none() {
             view.put(&key(MARKER), Bytes::new(), None);
             return Ok(Bytes::new());
         }
-        let deletions = deletions(view)?;
+        match number / 2 % 8 {
+            0 => {
+                let count = count(view, TASK_DELETIONS)? + 1;
+                view.put(&key(TASK_DELETIONS), count.to_string().into(), None);
+                view.delete(&key(LIST))?;
+            }
+            1 | 2 => {
+                view.set_savepoint();
+                view.delete(&key(LIST))?;
+                view.roll_back();
+            }
+            _ => {}
+        }
+        let (of_writes, of_tasks) = (count(view, DELETIONS)?, count(view, TASK_DELETIONS)?);
         (0..=number % 2).try_for_each(|_| push(view))?;
         let mut list = view.collection(&key(LIST))?.expect("it has an element");
         list.remove_ranks(0..1)?;
         view.save(&key(LIST), &mut list, "lpop")?;
         let Some((data_version, position)) = view.position() else { return Ok(Bytes::new()) };
-        let numbers = [deletions, data_version.0, position.applied.0, position.predecessor, position.writes];
+        let numbers = [of_writes, of_tasks, data_version.0, position.applied.0, position.predecessor, position.writes];
         let pop = Bytes::from(numbers.map(u64::to_be_bytes).concat());
         self.own_pops.insert(pop.clone());
         Ok(pop)
@@ -65,15 +80,17 @@ impl Interpreter {
     pub(crate) fn put_back(&self, program: &Bytes, view: &mut Overlay) -> Result<Bytes, Stop> {
         let mut pop = program.slice(program.len() - POP_BYTES..);
         let knows_deletions = self.own_pops.contains(&pop);
-        let [deletions_before, data_version, applied, predecessor, writes] = [(); 5].map(|()| pop.get_u64());
+        let [of_writes, of_tasks, data_version, applied, predecessor, writes] = [(); 6].map(|()| pop.get_u64());
         let is_in_same_bucket = view.position().is_some_and(|(present, _)| present.0 == data_version);
-        let was_deleted = deletions(view)? != deletions_before || !is_in_same_bucket;
+        let was_deleted_by_write = count(view, DELETIONS)? != of_writes || !is_in_same_bucket;
+        let was_deleted = count(view, TASK_DELETIONS)? != of_tasks || was_deleted_by_write;
         let since = TaskPosition { applied: LogIndex(applied), predecessor, writes };
         let is_dropped = view.was_deleted_since(&key(LIST), Version(data_version), since);
         // drey also knows the deletions after this view. With a write, the task then fails, and runs again.
         view.put(&key("returned"), Bytes::new(), Some(1_000));
         view.carry_ttl(&key("returned"));
-        if is_dropped != was_deleted && (is_dropped || knows_deletions) {
+        let is_wrong = if is_dropped { !was_deleted } else { was_deleted_by_write && knows_deletions };
+        if is_wrong {
             return Err(Stop::Differs(format!("since {since:?}, deleted: {was_deleted}, dropped: {is_dropped}")));
         }
         if !is_dropped {
@@ -83,8 +100,8 @@ impl Interpreter {
     }
 }
 
-fn deletions(view: &mut Overlay) -> Result<u64, Stop> {
-    Ok(view.get(&key(DELETIONS))?.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse().ok()).unwrap_or(0))
+fn count(view: &mut Overlay, counter: &'static [u8]) -> Result<u64, Stop> {
+    Ok(view.get(&key(counter))?.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse().ok()).unwrap_or(0))
 }
 
 fn push(view: &mut Overlay) -> Result<(), Stop> {
