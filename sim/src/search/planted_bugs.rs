@@ -106,8 +106,7 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::RestartingVoterLeaves, "a leaving voter that restarts is not taken for dead", 25),
     (ExtraMutation::ChangeNeedsNoQuorum, "a change of the voters leaves a quorum that has the data", 12),
     (ExtraMutation::CopyRestoredByDefault, "a restore takes the fork of the original by default, or asks", 5),
-    (ExtraMutation::DeletionsNotNoted, "an undelivered pop goes back unless its key was deleted", 13),
-    (ExtraMutation::RolledBackDeletionCounts, "an undelivered pop goes back unless its key was deleted", 47),
+    (ExtraMutation::DeletionsNotNoted, "no undelivered pop goes back into a deleted key", 13),
     (ExtraMutation::CollectionsNotAged, CONTENTS, 0),
     (ExtraMutation::HeartbeatsWaitBehindData, "neither load nor an election makes a node unready", 23),
     (ExtraMutation::HeardLeaderIsInReach, "a ready node serves every group that has a quorum", 64),
@@ -124,6 +123,7 @@ const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
     (ExtraMutation::QuorumIgnoresFence, "a node of the former region stops when it hears of a forced promotion", 92),
     (ExtraMutation::StandbyNeedsNoQuorum, "a standby member is not ready without a quorum", 309),
     (ExtraMutation::PromotionKeepsVersions, "new versions exceed those of the lost members", 92),
+    (ExtraMutation::RolledBackDeletionCounts, "an undelivered pop goes back unless its key was deleted", 47),
 ];
 
 /// A planted bug with a mutation of either type.

@@ -19,7 +19,10 @@ use crate::workloads::programs::{Program, Stop, Verb, difference, key, within_pl
 use crate::workloads::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 
 pub(crate) const CLIENTS: usize = 3;
-const INVARIANT: &str = "an undelivered pop goes back unless its key was deleted";
+const GOES_BACK: &str = "an undelivered pop goes back unless its key was deleted";
+const STAYS_DELETED: &str = "no undelivered pop goes back into a deleted key";
+/// A task begins its report with this if it has lost an element.
+const DROPPED: &str = "dropped";
 const LIST: &[u8] = b"list";
 const MARKER: &[u8] = b"marker";
 const DELETIONS: &[u8] = b"deletions";
@@ -89,9 +92,11 @@ impl Interpreter {
         // drey also knows the deletions after this view. With a write, the task then fails, and runs again.
         view.put(&key("returned"), Bytes::new(), Some(1_000));
         view.carry_ttl(&key("returned"));
-        let is_wrong = if is_dropped { !was_deleted } else { was_deleted_by_write && knows_deletions };
-        if is_wrong {
-            return Err(Stop::Differs(format!("since {since:?}, deleted: {was_deleted}, dropped: {is_dropped}")));
+        if is_dropped && !was_deleted {
+            return Err(Stop::Differs(format!("{DROPPED} without a deletion since {since:?}")));
+        }
+        if !is_dropped && was_deleted_by_write && knows_deletions {
+            return Err(Stop::Differs(format!("put back in spite of a deletion since {since:?}")));
         }
         if !is_dropped {
             push(view)?;
@@ -162,7 +167,8 @@ impl Workload for ReturnedPops {
 
     fn answered(&mut self, _: usize, answer: Answer<'_>, _: ReplyOrigin, _: &Context<'_>) -> Result<(), Violation> {
         if let Some(seen) = difference(answer) {
-            return Err(Violation::new(INVARIANT, seen));
+            let invariant = if seen.starts_with(DROPPED) { GOES_BACK } else { STAYS_DELETED };
+            return Err(Violation::new(invariant, seen));
         }
         match within_plan(answer) {
             Answer::Reply(Reply::Created { .. }) => self.has_bucket = true,
