@@ -40,6 +40,11 @@ impl Replica {
             || (cost.is_bulky() && !self.pace.has_room(uncommitted_bytes()))
     }
 
+    /// Returns whether the store has so much to apply that the leader admits no write.
+    pub(crate) fn is_store_behind(&self) -> bool {
+        self.store.unapplied_bytes() + self.proposals.gathered_bytes() > UNAPPLIED_BYTES_MAX
+    }
+
     /// Returns whether a write would be refused because its bucket is full.
     pub(crate) fn exceeds_bound(&self, command: &Command) -> bool {
         !self.bounds.is_empty() && check_bound(command, &self.bounds).is_err()
@@ -86,12 +91,12 @@ impl Replica {
         if self.proposals.has_no_room_for(write) {
             return Err(Error::Overloaded(format!("too many large writes are waiting in group {}", self.group)));
         }
-        let unapplied_bytes = self.store.unapplied_bytes();
-        if unapplied_bytes + self.proposals.gathered_bytes() > UNAPPLIED_BYTES_MAX {
+        if self.is_store_behind() {
             self.refused.unapplied += 1;
             return Err(Error::Overloaded(format!(
-                "group {} has {unapplied_bytes} bytes of committed writes that are not applied yet",
-                self.group
+                "group {} has {} bytes of committed writes that are not applied yet",
+                self.group,
+                self.store.unapplied_bytes()
             )));
         }
         if turn.backlog.refuses_write(self.backlog_bytes(), *bytes) {

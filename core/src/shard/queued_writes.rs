@@ -40,6 +40,10 @@ impl Shard {
             let Some(mut queue) = self.queues.remove(&group) else { continue };
             while let Some(replica) = self.replicas.get(&group) {
                 let leads = replica.takes_writes();
+                // The writes that have just left the queue must not cause the refusal of all that still wait.
+                if leads && replica.is_store_behind() {
+                    break;
+                }
                 // A bucket keeps its turn during a fence. Otherwise, its scripts could starve it.
                 let may_go = |bucket: &_, write: &Queued| {
                     !leads || (!replica.holds_back(write.cost, now.mono_ms) && !self.has_fence(replica, bucket))

@@ -16,6 +16,8 @@ use super::snapshots::next_page_at;
 
 /// The time between two waves of requests. Each arrives in another turn.
 const WAVE_MS: u64 = 50;
+/// Within this time, a group commits more large values than may be unapplied.
+const STORE_STALL_MS: u64 = 700;
 /// So many full batches have more changes than the store takes at once.
 const BATCHES: usize = 14;
 
@@ -55,7 +57,7 @@ fn send_as_peer(client: &mut DrillClient<'_>, write: Operation) -> Vec<RequestId
     client.send([next_page_at(client, client.world.id_of(full))])
 }
 
-/// Large values wait for their turns while the leader cannot commit them.
+/// Large values wait for their turns while the leader cannot commit them, and then while it cannot apply them.
 pub(super) fn many_bytes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.create(None, None)?;
     // The links of another node would drop so many bytes.
@@ -63,6 +65,7 @@ pub(super) fn many_bytes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let value = Bytes::from(vec![7; FORMER_VALUE_BYTES_MAX]);
     let write = client.batch([put("large", value), BatchOp::Increment { key: key("count"), by: 1 }]);
     let wave = vec![write; UNAPPLIED_BYTES_MAX / FORMER_VALUE_BYTES_MAX + 2];
+    client.world.stall_store(client.host, STORE_STALL_MS);
     let answers = send_to_stalled_group(client, [wave.clone(), wave.clone(), wave])?;
     // They exceed the limits of a group's entries, but wait in its queue, which only the shard's backlog bounds.
     let served = count_served(&answers, answers.len()..=answers.len())?;
