@@ -126,10 +126,10 @@ pub mod internal {
     pub use crate::files::disk_probe::does_disk_hang;
     pub use crate::files::identity::fence::{Fenced, remember_region};
     pub use crate::memory::in_use::memory_in_use;
+    pub use crate::memory::is_memory_tight;
     pub use crate::memory::{MemoryPlan, spare_memory};
     pub use crate::metrics::log_writes::LogProgress;
     pub use crate::metrics::peer_traffic::PeerTraffic;
-    pub use crate::metrics::usage::resident_bytes;
     pub use crate::node::key_counts::{KeyCount, recent_count};
     pub use crate::node::known_indexes::{Fingerprint, IndexSaver, IndexUse, KnownIndexes};
     pub use crate::node::program_state::state_of;

@@ -1,7 +1,8 @@
 //! The memory that a shard has for recent changes, which watchers read.
 //!
 //! One write can change more than all of it. A watcher that is between two reads would then miss that
-//! write. So the last two large writes of watched groups stay for a few seconds, in addition.
+//! write. So the last two large writes of watched groups stay for a few seconds, in addition. After a large read, they
+//! stay for a minute, because other watchers may wait for their turns. A node that needs the memory ends that earlier.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +16,8 @@ const BYTES_DEFAULT: usize = 16 << 20;
 const LARGE_BYTES_MIN: usize = 2 << 20;
 /// About how long a watcher waits for the memory of its reply.
 const TURN_PERIODS: u32 = 12;
+/// For so many periods after a large write or read, the large writes stay even if memory is short.
+const PROTECTED_PERIODS: u32 = 2;
 
 pub(super) struct ChangesBudget {
     bytes_max: usize,
@@ -22,6 +25,8 @@ pub(super) struct ChangesBudget {
     periods: [Period; 2],
     /// For how many further periods the last large writes stay.
     kept_periods: u32,
+    /// The periods that have ended since the last large write or read.
+    unused_periods: u32,
     /// The group and the size of each of these writes, the latest first.
     last_large: [(GroupId, usize); 2],
 }
@@ -42,7 +47,13 @@ impl Default for ChangesBudget {
 
 impl ChangesBudget {
     pub(super) fn of(bytes_max: usize) -> ChangesBudget {
-        ChangesBudget { bytes_max, periods: Default::default(), kept_periods: 0, last_large: Default::default() }
+        ChangesBudget {
+            bytes_max,
+            periods: Default::default(),
+            kept_periods: 0,
+            unused_periods: 0,
+            last_large: Default::default(),
+        }
     }
 
     pub(super) fn note_read(&mut self, group: GroupId, read: &ReadOp) {
@@ -50,6 +61,7 @@ impl ChangesBudget {
         // The watchers of a large write take turns for the memory of their replies.
         if matches!(read, ReadOp::Changes { read, is_bounded: true } if read.bytes_max > LARGE_BYTES_MIN) {
             self.kept_periods = TURN_PERIODS;
+            self.unused_periods = 0;
         }
     }
 
@@ -63,15 +75,28 @@ impl ChangesBudget {
             let before = if self.extra_bytes() > 0 { self.last_large[0] } else { Default::default() };
             self.periods[0].extra_bytes = self.periods[0].extra_bytes.max(bytes + before.1);
             self.last_large = [(group, bytes), before];
+            self.unused_periods = 0;
         }
     }
 
     pub(super) fn grow_older(&mut self) {
+        self.unused_periods = self.unused_periods.saturating_add(1);
         if self.kept_periods > 0 {
             self.kept_periods -= 1;
             self.periods[0].extra_bytes = self.extra_bytes();
         }
         self.periods[1] = std::mem::take(&mut self.periods[0]);
+    }
+
+    /// Returns whether large writes stay only because a watcher may still wait for its turn.
+    pub(super) fn has_unused_writes(&self) -> bool {
+        self.unused_periods >= PROTECTED_PERIODS && self.extra_bytes() > 0
+    }
+
+    pub(super) fn release_unused_writes(&mut self) {
+        if self.has_unused_writes() {
+            self.periods.iter_mut().for_each(|period| period.extra_bytes = 0);
+        }
     }
 
     fn extra_bytes(&self) -> usize {

@@ -132,6 +132,19 @@ impl<S: Store> StorageWorker<S> {
         })
     }
 
+    /// Returns whether it keeps large writes that no watcher has read lately. Only maintenance makes this true.
+    #[doc(hidden)]
+    pub fn has_unused_changes(&self) -> bool {
+        self.changes_budget.has_unused_writes()
+    }
+
+    /// Forgets those writes, because the node is short of memory.
+    #[doc(hidden)]
+    pub fn release_unused_changes(&mut self) {
+        self.changes_budget.release_unused_writes();
+        self.changes_budget.shrink(&mut self.machines);
+    }
+
     /// Returns the memory of the store, and that of the changes which are kept for watchers.
     #[doc(hidden)]
     pub fn memory(&mut self) -> (StoreMemory, usize) {

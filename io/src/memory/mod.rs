@@ -55,6 +55,11 @@ pub fn memory_budget() -> u64 {
     }
 }
 
+/// Returns whether the process has more than two thirds of its budget in use, and so should free what it can.
+pub fn is_memory_tight() -> bool {
+    crate::metrics::usage::resident_bytes() > memory_budget() / 3 * 2
+}
+
 /// Returns the bytes of the machine's memory that no process uses now. Within a limit, such as a container's, none is
 /// spare: a node there plans with all of it.
 pub fn spare_memory() -> u64 {

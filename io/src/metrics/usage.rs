@@ -80,7 +80,7 @@ pub(crate) fn mapped_file_bytes() -> usize {
 }
 
 /// Returns the resident memory of the process. Only Linux tells it.
-pub fn resident_bytes() -> u64 {
+pub(crate) fn resident_bytes() -> u64 {
     memory_size(1) as u64
 }
 

@@ -23,6 +23,7 @@ use super::published::Published;
 use super::reads::Reads;
 use super::storage_jobs::{InlineWorker, StorageJobs, Stored};
 use crate::files::positions::PositionsFile;
+use crate::memory::is_memory_tight;
 use crate::metrics::ExecutorMetrics;
 use crate::read_pool::{ClientId, Job, Lane, ReadPool};
 use crate::runtime;
@@ -37,6 +38,8 @@ const MAINTAIN_EVERY_MS: u64 = 5_000;
 /// How often the view of a shard without writes is renewed. It keeps the engine from freeing what
 /// other shards replace.
 const RENEW_EVERY_MS: u64 = 50;
+/// How often the thread looks at the resident memory, while it keeps large writes that it could forget.
+const CHECK_MEMORY_EVERY_MS: u64 = 50;
 /// The estimated time of a job up to which a read may have to wait for its end.
 const PAUSE_US_MAX: usize = 100;
 /// How often a long job asks a busy store again, and how often the thread beside it looks for its end.
@@ -116,12 +119,28 @@ impl<S: Store<View: Sync>> Storage<S> {
         worker.maintain()
     }
 
+    /// Forgets the large writes that no watcher reads, if other work needs their memory. Returns when to look again.
+    fn check_memory(&self) -> Option<u64> {
+        let mut worker = self.worker();
+        if worker.has_unused_changes() && is_memory_tight() {
+            worker.release_unused_changes();
+        }
+        worker.has_unused_changes().then(|| runtime::now().mono_ms + CHECK_MEMORY_EVERY_MS)
+    }
+
     fn serve(&self, mut requests: Requests) {
         // All shards maintain at the same time, because an engine may need all their views closed.
         let next_maintenance_ms = || (runtime::now().mono_ms + 1).next_multiple_of(MAINTAIN_EVERY_MS);
         let mut maintain_at_ms = next_maintenance_ms();
+        let mut check_at_ms = None;
         loop {
-            let left_ms = maintain_at_ms.checked_sub(runtime::now().mono_ms).filter(|left_ms| *left_ms > 0);
+            let now_ms = runtime::now().mono_ms;
+            if check_at_ms.is_some_and(|at_ms| now_ms >= at_ms) {
+                check_at_ms = self.check_memory();
+            }
+            let left_ms = maintain_at_ms.checked_sub(now_ms).filter(|left_ms| *left_ms > 0);
+            let left_ms =
+                left_ms.map(|left_ms| if check_at_ms.is_some() { left_ms.min(CHECK_MEMORY_EVERY_MS) } else { left_ms });
             let left_ms =
                 left_ms.map(|left_ms| if self.node.published.exists() { left_ms.min(RENEW_EVERY_MS) } else { left_ms });
             let is_heard = match left_ms.map(|left_ms| requests.wait(Duration::from_millis(left_ms))) {
@@ -137,6 +156,7 @@ impl<S: Store<View: Sync>> Storage<S> {
                     self.node.published.withdraw();
                     let failure = without_panic(|| self.maintain()).flatten().err();
                     maintain_at_ms = next_maintenance_ms();
+                    check_at_ms = self.check_memory();
                     failure.is_none_or(|error| self.report(Stored::Jobs(vec![StorageDone::Failed(error)], 0)))
                 }
             };

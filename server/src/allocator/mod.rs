@@ -25,8 +25,6 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const BUDGET_BYTES_PER_INTERVAL: u64 = 512 << 20;
 const BUSY_INTERVALS_MIN: u64 = 2;
 const BUSY_INTERVALS_MAX: u64 = 30;
-/// A node whose resident memory exceeds this part of its budget cannot wait. It returns freed memory at each check.
-const TIGHT_BUDGET_PERCENT: u64 = 66;
 /// How often a node checks that in an interval, if it has been busy.
 const BUSY_CHECKS_PER_INTERVAL: u32 = 20;
 /// A node is idle if it uses less CPU time than this in an interval.
@@ -99,7 +97,7 @@ fn cpu_time_of_interval(checks: u32) -> Duration {
     let before = cpu_time();
     for _ in 1..checks {
         thread::sleep(INTERVAL / checks);
-        if drey_io::internal::resident_bytes() > drey_io::memory_budget() / 100 * TIGHT_BUDGET_PERCENT {
+        if drey_io::internal::is_memory_tight() {
             collect();
         }
     }

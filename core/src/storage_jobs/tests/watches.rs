@@ -121,3 +121,35 @@ fn two_large_writes_at_once_both_stay_for_their_watcher() {
     let StorageDone::Read { results, .. } = worker.run(watch(Some(Version(2)))) else { panic!("it is a read") };
     assert!(matches!(&results[0].1, Ok(Reply::Changes(found)) if found.changes.len() == 6));
 }
+
+#[test]
+fn a_node_that_is_short_of_memory_forgets_only_the_large_writes_that_nobody_has_read_lately() {
+    use crate::internal::{ReadOp, StorageJob};
+    let mut worker = worker(MemoryStore::new()).with_changes_bytes_max(1 << 20);
+    worker.apply_next(&[create("b")]);
+    let watch = || {
+        let range = KeyRange::default();
+        let read = ChangesRead {
+            bucket: name("b"),
+            range,
+            from: None,
+            waits: false,
+            with_previous: false,
+            bytes_max: 8 << 20,
+        };
+        let reads = vec![(Ticket(1), ReadOp::Changes { read: read.into(), is_bounded: true })];
+        StorageJob::Read { group: GROUP, reads, now_ms: 0, clock_ms: 0 }
+    };
+    worker.perform(watch());
+    worker.apply_next(&["x", "y", "z"].map(|key| put("b", key, vec![0; 1 << 20])));
+    for _ in 0..3 {
+        worker.maintain().unwrap();
+        worker.release_unused_changes();
+        assert!(worker.memory().1 > 3 << 20, "the watchers take their turns");
+        worker.perform(watch());
+    }
+    (0..4).for_each(|_| worker.maintain().unwrap());
+    assert!(worker.has_unused_changes() && worker.memory().1 > 3 << 20);
+    worker.release_unused_changes();
+    assert_eq!((worker.has_unused_changes(), worker.memory().1), (false, 0));
+}
