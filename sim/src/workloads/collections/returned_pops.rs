@@ -21,8 +21,6 @@ use crate::workloads::{Answer, Context, ReplyOrigin, Request, Workload, unexpect
 pub(crate) const CLIENTS: usize = 3;
 const GOES_BACK: &str = "an undelivered pop goes back unless its key was deleted";
 const STAYS_DELETED: &str = "no undelivered pop goes back into a deleted key";
-/// A task begins its report with this if it has lost an element.
-const DROPPED: &str = "dropped";
 const LIST: &[u8] = b"list";
 const MARKER: &[u8] = b"marker";
 const DELETIONS: &[u8] = b"deletions";
@@ -93,7 +91,7 @@ impl Interpreter {
         view.put(&key("returned"), Bytes::new(), Some(1_000));
         view.carry_ttl(&key("returned"));
         if is_dropped && !was_deleted {
-            return Err(Stop::Differs(format!("{DROPPED} without a deletion since {since:?}")));
+            return Err(Stop::Differs(format!("dropped without a deletion since {since:?}")));
         }
         if !is_dropped && was_deleted_by_write && knows_deletions {
             return Err(Stop::Differs(format!("put back in spite of a deletion since {since:?}")));
@@ -167,7 +165,7 @@ impl Workload for ReturnedPops {
 
     fn answered(&mut self, _: usize, answer: Answer<'_>, _: ReplyOrigin, _: &Context<'_>) -> Result<(), Violation> {
         if let Some(seen) = difference(answer) {
-            let invariant = if seen.starts_with(DROPPED) { GOES_BACK } else { STAYS_DELETED };
+            let invariant = if seen.starts_with("dropped") { GOES_BACK } else { STAYS_DELETED };
             return Err(Violation::new(invariant, seen));
         }
         match within_plan(answer) {
