@@ -338,6 +338,23 @@ def neighbor(cluster: Cluster, directory: pathlib.Path) -> None:
     check(elections(cluster) == before, f"there were {elections(cluster) - before} elections")
 
 
+def shared_link(cluster: Cluster, directory: pathlib.Path) -> None:
+    """With one leader for all groups, small and large writes reach each follower in the same frames."""
+    leader, followers = cluster.nodes[1], cluster.nodes[::2]
+    drey(leader, "create", "stream", "--if-not-exists")
+    drey(leader, "transfer", leader.name)
+    with concurrent.futures.ProcessPoolExecutor(1, mp_context=multiprocessing.get_context("spawn")) as pool:
+        writes = pool.submit(stream, leader.address, str(directory / "stubs"), KEYS, WRITE_BYTES // KEYS - 14)
+        with measured(cluster, f"four writes of {KEYS} keys to another group of the same leader"):
+            note(p99s(leader.address, lambda: not writes.done()))
+        writes.result()
+    wait_until_idle(cluster)
+    # An idle node returns freed memory within a second.
+    time.sleep(3)
+    excess = [memory_mib(node, "VmRSS") - memory_mib(leader, "VmRSS") for node in followers]
+    check(max(excess) < WRITE_BYTES >> 20, f"afterwards, the followers have {excess} MiB more than the leader")
+
+
 def newcomer(cluster: Cluster, directory: pathlib.Path) -> None:
     drey(cluster.nodes[0], "create", "copied")
     batch(cluster.nodes[0], "copied", [(b"%d" % key, value(key, VALUE_BYTES - 1)) for key in range(2)])()
@@ -353,7 +370,7 @@ def newcomer(cluster: Cluster, directory: pathlib.Path) -> None:
     raise Failed("a new member does not get large values")
 
 
-PARTS = {part.__name__: part for part in (kinds, linearity, refusals, copies, neighbor, newcomer)}
+PARTS = {part.__name__: part for part in (kinds, linearity, refusals, copies, neighbor, shared_link, newcomer)}
 
 
 def script(arguments: argparse.Namespace, cleanup: contextlib.ExitStack, directory: pathlib.Path) -> None:

@@ -25,8 +25,9 @@ impl Replica {
             }
         }
         if self.can_take(from, &message, turn) {
-            // It may stay for long, and no backlog counts the replies and the dropped appends in its frame.
-            if turn.is_log_stalled() || turn.backlog.is_full() || self.lag.lag != Lag::None {
+            // It may stay for long, and no limit counts the other messages in its frame. Entries always do, because
+            // the changes that are kept for watchers share their bytes.
+            if message.has_entries() || turn.is_log_stalled() || turn.backlog.is_full() || self.lag.lag != Lag::None {
                 message.unshare();
             }
             self.step_raft(from, message, turn);
