@@ -3,6 +3,8 @@
 //! A panic of the node aborts the process, and a connection that does not end causes a panic. The
 //! fuzzer reports both.
 
+#![allow(deprecated, reason = "the inputs use the released operations")]
+
 use std::io::{ErrorKind, Read, Write as _};
 use std::net::TcpStream;
 use std::rc::Rc;
