@@ -108,40 +108,45 @@ fn damaged_files_are_named() {
 }
 
 /// Returns a node with the engine `btree` that was stopped cleanly, so that its store is durable.
-/// Also returns its file, and an offset within the values.
-fn stopped_b_tree() -> (Cluster, PathBuf, PathBuf, usize) {
+/// Also returns its file, and an offset within the values of each page that has them. The file keeps former copies of
+/// pages, and damage to one of those alone would be harmless.
+fn stopped_b_tree() -> (Cluster, PathBuf, PathBuf, Vec<usize>) {
     let (mut cluster, data) = stopped_with("btree");
     cluster.start_node(0);
     cluster.command(0, &["set", "last", "value"]);
     cluster.stop(0);
     let file = data.join("store").join("btree.redb");
     let bytes = fs::read(&file).unwrap();
-    let at = bytes.windows(10).position(|bytes| bytes == b"valuevalue").unwrap();
-    (cluster, data, file, at)
+    let find = |page: &[u8]| page.windows(10).position(|bytes| bytes == b"valuevalue");
+    let pages = bytes.chunks(4096).enumerate();
+    let offsets: Vec<usize> = pages.filter_map(|(number, page)| Some(number * 4096 + find(page)?)).collect();
+    assert!(!offsets.is_empty());
+    (cluster, data, file, offsets)
 }
 
 #[test]
 fn damage_in_a_b_tree_is_found_and_nothing_is_changed() {
-    let (_cluster, data, file, at) = stopped_b_tree();
+    let (_cluster, data, file, offsets) = stopped_b_tree();
     let before = fs::read(&file).unwrap();
     assert_eq!(damaged(&data), []);
     assert!(fs::read(&file).unwrap() == before, "the check changes no intact file");
     assert!(!data.join("store.copy").exists());
-    with(&file, at, b"d", || {
-        let changed = fs::read(&file).unwrap();
-        let found = damaged(&data);
-        assert!(found.iter().any(|(part, _)| part == "store"), "{found:?}");
-        assert!(fs::read(&file).unwrap() == changed, "the check changes no damaged file");
-    });
+    let mut changed = before;
+    offsets.into_iter().for_each(|at| changed[at] = b'd');
+    fs::write(&file, &changed).unwrap();
+    let found = damaged(&data);
+    assert!(found.iter().any(|(part, _)| part == "store"), "{found:?}");
+    assert!(fs::read(&file).unwrap() == changed, "the check changes no damaged file");
 }
 
 #[test]
 fn a_node_with_a_damaged_page_fills_a_new_store_from_its_log() {
-    let (mut cluster, _data, file, at) = stopped_b_tree();
+    let (mut cluster, _data, file, offsets) = stopped_b_tree();
     // Damages the offsets of the pairs in the page, after the number of pairs.
-    let page = at / 4096 * 4096;
     let mut bytes = fs::read(&file).unwrap();
-    bytes[page + 4..page + 64].fill(0xff);
+    for page in offsets.into_iter().map(|at| at / 4096 * 4096) {
+        bytes[page + 4..page + 64].fill(0xff);
+    }
     fs::write(&file, bytes).unwrap();
     cluster.start_node(0);
     let get = ["--server", cluster.address(0), "--timeout", "2s", "get", "last"].map(str::to_owned);
