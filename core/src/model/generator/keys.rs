@@ -8,7 +8,7 @@ use crate::internal::Write;
 use crate::machine::CARRIED_TTL;
 use crate::machine::eviction::mark_default_ttls;
 use crate::name::{Key, KeyRange};
-use crate::operation::{BatchOp, Condition};
+use crate::operation::{BatchOp, Condition, Transaction, TransactionOp};
 use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
@@ -96,6 +96,23 @@ impl Generator<'_> {
             0 => self.many_keys(),
             1 => Write::Batch { ops },
             _ => Write::Txn { compare: Vec::new(), success: self.ops(), failure: ops },
+        }
+    }
+
+    /// Draws a write that needs the plain value of a key, perhaps after an operation that a refusal must take back.
+    pub(super) fn write_of_value(&self, key: Key) -> Write {
+        let mut ops = self.dice.several(0, 1, || self.simple_op());
+        ops.push(match self.dice.below(2) {
+            0 => BatchOp::Append { key, value: self.value() },
+            _ => BatchOp::Increment { key, by: 1 },
+        });
+        match self.dice.below(3) {
+            0 => Write::Batch { ops },
+            1 => Write::Txn { compare: Vec::new(), success: ops, failure: Vec::new() },
+            _ => {
+                let ops = ops.into_iter().map(TransactionOp::Op).collect();
+                Write::Transaction(Transaction::new(Vec::new(), ops, Vec::new()))
+            }
         }
     }
 

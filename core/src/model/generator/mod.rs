@@ -82,7 +82,9 @@ impl<'a> Generator<'a> {
         if self.judge.model.group == SYSTEM_GROUP || self.dice.one_in(2) {
             return self.command();
         }
-        let command = Command { bucket: self.name.clone(), id: None, write: self.any_write() };
+        let has_no_history = self.bucket().is_some_and(|bucket| bucket.history.is_none());
+        let write = if has_no_history && self.dice.one_in(3) { self.write_of_wrong_kind() } else { self.any_write() };
+        let command = Command { bucket: self.name.clone(), id: None, write };
         let missing = unfinished_names(&self.name, self.judge.model.groups).nth(MISSING_COPY);
         match missing.map(|bucket| Command { bucket, ..command.clone() }) {
             // No write may create that bucket.
@@ -129,6 +131,16 @@ impl<'a> Generator<'a> {
             None if self.dice.one_in(16) => self.import_from_redis(),
             None if self.dice.one_in(2) => self.collection_write(),
             None => self.key_write(),
+        }
+    }
+
+    /// Draws a write that takes a collection for a plain key, or a bucket without a history for a keyspace. Few
+    /// states have a collection, so chance alone seldom aims at one.
+    fn write_of_wrong_kind(&self) -> Write {
+        match (self.dice.pick_any(self.collection_keys()), self.dice.below(4)) {
+            (Some(key), 0 | 1) => self.write_of_value(key),
+            (Some(_), 2) => self.creation(),
+            _ => self.keyspace_write(),
         }
     }
 
