@@ -5,7 +5,8 @@
 //! and writes do not wait for each other.
 //!
 //! - `job` has the jobs and their results.
-//! - `worker` does the jobs: applying entries, purges, receiving snapshots.
+//! - `worker` does the jobs: applying entries, reads and purges.
+//! - `installation` has its jobs that receive and install a snapshot.
 //! - `inline` applies entries that need no disk, for a shard that does not want to wait.
 //! - `preparation` edits the pages of an entry before it is committed.
 //! - `view` is the state that the worker publishes, and `reader` answers reads from it.
@@ -24,6 +25,7 @@ mod divergent_data;
 mod in_memory;
 mod inline;
 pub(crate) mod inspection;
+mod installation;
 pub(crate) mod job;
 pub(crate) mod long_jobs;
 mod preparation;

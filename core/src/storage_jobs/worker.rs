@@ -7,15 +7,13 @@
 //! - All entries that [`StorageDone::Persisted`] reports were written before the persist began.
 //! - A failure of the store is final: every job after [`StorageDone::Failed`] fails, too.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
 use crate::knobs::Knob;
-use crate::machine::{BucketBounds, Machine, MemoryBounds, Meta, TypedReplies as Replies, keys};
+use crate::machine::{BucketBounds, Machine, MemoryBounds, TypedReplies as Replies, keys};
 use crate::mutation::{Mutation, is_on};
-use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
 use crate::sorted::SortedMap;
@@ -25,11 +23,11 @@ use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
 use crate::storage_jobs::long_jobs::PausedGroup;
 use crate::storage_jobs::progress::Progress;
 use crate::storage_jobs::snapshot_reader::SnapshotReader;
-use crate::storage_jobs::staging::{Refused, Staging};
+use crate::storage_jobs::staging::Staging;
 use crate::storage_jobs::waiting::Watches;
 use crate::storage_jobs::watches::Before;
-use crate::storage_jobs::{Committed, Origin, Reader, SnapshotMeta, Staged};
-use crate::store::{Store, StoreError, StoreMemory, WriteSet};
+use crate::storage_jobs::{Committed, Reader};
+use crate::store::{Store, StoreError, StoreMemory};
 use crate::types::{GroupId, LogIndex, Ticket};
 
 /// The approximate number of bytes that one job counts. Other jobs wait meanwhile.
@@ -202,33 +200,6 @@ impl<S: Store> StorageWorker<S> {
         }
     }
 
-    /// Finds the snapshots that were being received before a restart. From now on, the purge leaves
-    /// them alone.
-    pub fn find_staged(&mut self) -> Result<BTreeMap<GroupId, Staged>, StoreError> {
-        let mut found = BTreeMap::new();
-        for machine in self.machines.values_mut() {
-            let group = machine.group();
-            let key = keys::staged(group);
-            if self.store.get(&key)?.is_none() {
-                continue;
-            }
-            // A snapshot whose progress cannot be decoded is given up, and received again.
-            if let Some((staging, staged)) = Staging::load(&self.store, machine)? {
-                self.staging.insert(group, staging);
-                found.insert(group, staged);
-            } else {
-                machine.sweep_again();
-                self.store.write(WriteSet { changes: [(key, None)].into() })?;
-            }
-        }
-        Ok(found)
-    }
-
-    /// Returns the last key of each snapshot that is being received.
-    pub(crate) fn last_staged_keys(&self) -> impl Iterator<Item = (GroupId, Bytes)> {
-        self.staging.iter().map(|(group, staging)| (*group, staging.last_key().clone()))
-    }
-
     /// Resets a group to an empty state, durably. For a start after an interrupted installation of
     /// a snapshot.
     pub fn wipe(&mut self, group: GroupId) -> Result<(), StoreError> {
@@ -296,7 +267,7 @@ impl<S: Store> StorageWorker<S> {
         self.machines.get(&group).ok_or_else(|| StoreError::Failed(format!("group {group} is not on this shard")))
     }
 
-    fn machine_mut(&mut self, group: GroupId) -> Result<&mut Machine, StoreError> {
+    pub(super) fn machine_mut(&mut self, group: GroupId) -> Result<&mut Machine, StoreError> {
         self.machines.get_mut(&group).ok_or_else(|| StoreError::Failed(format!("group {group} is not on this shard")))
     }
 
@@ -401,7 +372,7 @@ impl<S: Store> StorageWorker<S> {
 
     /// Persists the store and waits. The indexes of a persist in progress are forgotten, because
     /// they may belong to a state that was replaced.
-    fn persist_now(&mut self) -> Result<(), StoreError> {
+    pub(super) fn persist_now(&mut self) -> Result<(), StoreError> {
         self.persisting = None;
         self.store.persist()
     }
@@ -432,82 +403,6 @@ impl<S: Store> StorageWorker<S> {
         let meta = snapshot.meta();
         self.snapshots.insert(ticket, Arc::new(Mutex::new(snapshot)));
         Ok(StorageDone::SnapshotOpened { group, ticket, meta })
-    }
-
-    fn snapshot_stage(
-        &mut self,
-        group: GroupId,
-        origin: &Origin,
-        chunk: u64,
-        data: Bytes,
-    ) -> Result<Result<(), Refused>, StoreError> {
-        let staged = if chunk == 0 { self.stage_first(group, data)? } else { self.stage_next(group, chunk, data) };
-        match staged {
-            Ok(mut writes) => {
-                if let Some(staging) = self.staging.get(&group) {
-                    writes.changes.insert(keys::staged(group), Some(staging.record(origin)));
-                }
-                self.store.write(writes).map(Ok)
-            }
-            Err(refused) => Ok(Err(refused)),
-        }
-    }
-
-    fn snapshot_forget(&mut self, group: GroupId) -> Result<StorageDone, StoreError> {
-        if self.staging.remove(&group).is_some() {
-            self.machine_mut(group)?.sweep_again();
-            self.store.write(WriteSet { changes: [(keys::staged(group), None)].into() })?;
-        }
-        Ok(StorageDone::SnapshotForgotten { group })
-    }
-
-    /// Begins a snapshot in an unused generation. The keys of an earlier attempt are left to the
-    /// purge, which removes them in bounded steps.
-    fn stage_first(&mut self, group: GroupId, data: Bytes) -> Result<Result<WriteSet, Refused>, StoreError> {
-        let machine = self.machine(group)?;
-        let generation = machine.free_generation(&self.store)?;
-        let default_exists = machine.owns(&BucketName::DEFAULT);
-        let (staging, writes) = match Staging::begin(group, generation, default_exists, data) {
-            Ok(begun) => begun,
-            Err(refused) => return Ok(Err(refused)),
-        };
-        if self.staging.insert(group, staging).is_some() {
-            self.machine_mut(group)?.sweep_again();
-        }
-        Ok(Ok(writes))
-    }
-
-    fn stage_next(&mut self, group: GroupId, chunk: u64, data: Bytes) -> Result<WriteSet, Refused> {
-        match self.staging.get_mut(&group) {
-            Some(staging) => staging.chunk(group, chunk, data),
-            None => Err(format!("chunk {chunk} came without those before it")),
-        }
-    }
-
-    fn snapshot_install(&mut self, group: GroupId, meta: SnapshotMeta) -> Result<StorageDone, StoreError> {
-        let complete = self.staging.remove(&group).and_then(Staging::complete);
-        let Some((staged, buckets)) = complete else {
-            return Err(StoreError::Failed(format!("no whole snapshot of group {group} is there to be installed")));
-        };
-        if (staged.applied, staged.term) != (meta.index, meta.term) {
-            return Err(StoreError::Failed(format!(
-                "another snapshot of group {group} is there than is to be installed"
-            )));
-        }
-        self.reader.close_group(group);
-        self.watches.forget_group(group);
-        let staged = Meta { configuration: meta.configuration.clone(), ..staged };
-        let mut writes = self.machine_mut(group)?.replace(staged, buckets);
-        writes.changes.insert(keys::staged(group), None);
-        self.store.write(writes)?;
-        self.persist_now()?;
-        let StorageWorker { machines, store, .. } = self;
-        let Some(machine) = machines.get_mut(&group) else {
-            return Err(StoreError::Failed(format!("group {group} is not on this shard")));
-        };
-        machine.load_rest(store)?;
-        let members = machine.members().cloned();
-        Ok(StorageDone::SnapshotInstalled { group, meta, clock: machine.clock(), members })
     }
 }
 
