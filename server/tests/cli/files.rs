@@ -107,9 +107,9 @@ fn damaged_files_are_named() {
     }
 }
 
-/// Returns a node with the engine `btree` that was stopped cleanly, so that its store is durable.
-/// Also returns its file, and an offset within the values of each page that has them. The file keeps former copies of
-/// pages, and damage to one of those alone would be harmless.
+/// Returns a node with the engine `btree` that was stopped cleanly, so that its store is durable. Also returns its
+/// data directory, the store's file, and the offset of one value in each page of that file which has values. A test
+/// must damage all of these pages, because some are former copies that the store no longer reads.
 fn stopped_b_tree() -> (Cluster, PathBuf, PathBuf, Vec<usize>) {
     let (mut cluster, data) = stopped_with("btree");
     cluster.start_node(0);

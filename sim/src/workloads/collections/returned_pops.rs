@@ -91,7 +91,7 @@ impl Interpreter {
         view.put(&key("returned"), Bytes::new(), Some(1_000));
         view.carry_ttl(&key("returned"));
         if is_dropped && !was_deleted {
-            return Err(Stop::Differs(format!("dropped without a deletion since {since:?}")));
+            return Err(Stop::Differs(format!("{GOES_BACK}: dropped without a deletion since {since:?}")));
         }
         if !is_dropped && was_deleted_by_write && knows_deletions {
             return Err(Stop::Differs(format!("put back in spite of a deletion since {since:?}")));
@@ -165,8 +165,10 @@ impl Workload for ReturnedPops {
 
     fn answered(&mut self, _: usize, answer: Answer<'_>, _: ReplyOrigin, _: &Context<'_>) -> Result<(), Violation> {
         if let Some(seen) = difference(answer) {
-            let invariant = if seen.starts_with("dropped") { GOES_BACK } else { STAYS_DELETED };
-            return Err(Violation::new(invariant, seen));
+            return Err(match seen.split_once(": ") {
+                Some((GOES_BACK, seen)) => Violation::new(GOES_BACK, seen),
+                _ => Violation::new(STAYS_DELETED, seen),
+            });
         }
         match within_plan(answer) {
             Answer::Reply(Reply::Created { .. }) => self.has_bucket = true,
