@@ -116,7 +116,8 @@ impl Message {
                     settle_ms: 0,
                     client: 0,
                     has_operations: kind == TASK_WITH_OPERATIONS,
-                    bucket: take_bucket(&mut input)?,
+                    // The bucket's executor keeps the name of its first task for longer than that task.
+                    bucket: take_bucket(&mut input)?.unshared(),
                     owner,
                     program: bounded_rest(input, TASK_BYTES_MAX)?,
                     waiter,

@@ -54,10 +54,11 @@ impl Message {
         decode_message(&bytes).map(Message).ok_or("a Raft message that is no protobuf")
     }
 
-    /// Copies the payloads, so that they do not keep their whole frame in memory.
-    pub(crate) fn unshare(&mut self) {
+    /// Replaces the payloads that [`Self::decode`] has shared.
+    pub(crate) fn map_payloads(mut self, replace: impl Fn(Bytes) -> Bytes) -> Message {
         let of_entries = self.0.entries.iter_mut().flat_map(|entry| [&mut entry.data, &mut entry.context]);
-        of_entries.chain([&mut self.0.context]).for_each(|payload| *payload = Bytes::copy_from_slice(payload));
+        of_entries.chain([&mut self.0.context]).for_each(|payload| *payload = replace(std::mem::take(payload)));
+        self
     }
 
     /// Returns at least the number of elements in the lists of an encoded message.

@@ -50,10 +50,6 @@ impl Backlog {
         self.led.bytes += if is_led { group_bytes } else { 0 };
     }
 
-    pub(super) fn is_full(&self) -> bool {
-        self.all.bytes > self.all.bytes_max
-    }
-
     /// Returns whether a leader with this backlog must refuse a write.
     pub(super) fn refuses_write(&mut self, group_bytes: usize, write_bytes: usize) -> bool {
         let is_spared = self.led.bytes <= 2 * self.led.bytes_max && write_bytes <= SMALL_WRITE_BYTES_MAX;

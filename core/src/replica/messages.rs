@@ -4,7 +4,6 @@ use crate::disk_space::DiskSpaceLevel;
 use crate::limits::UNAPPLIED_BYTES_MAX;
 use crate::output::{Event, Output};
 use crate::raft::{Diverged, Message, Refused};
-use crate::replica::lag::Lag;
 use crate::replica::{Replica, Turn};
 use crate::types::NodeId;
 use crate::wire::envelope::{Body, Envelope};
@@ -12,7 +11,7 @@ use crate::wire::envelope::{Body, Envelope};
 impl Replica {
     /// Takes a message from a peer's Raft node, unless this replica cannot process it now. Then the
     /// peer sends it again.
-    pub(crate) fn receive_raft_message(&mut self, from: NodeId, mut message: Message, turn: &mut Turn) {
+    pub(crate) fn receive_raft_message(&mut self, from: NodeId, message: Message, turn: &mut Turn) {
         if message.term() >= self.raft.term() {
             if let Some(commit) = message.leader_commit() {
                 self.lag.hear(commit, &turn.config.timing);
@@ -25,11 +24,6 @@ impl Replica {
             }
         }
         if self.can_take(from, &message, turn) {
-            // It may stay for long, and no limit counts the other messages in its frame. Entries always do, because
-            // the changes that are kept for watchers share their bytes.
-            if message.has_entries() || turn.is_log_stalled() || turn.backlog.is_full() || self.lag.lag != Lag::None {
-                message.unshare();
-            }
             self.step_raft(from, message, turn);
         }
     }

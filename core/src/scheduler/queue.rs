@@ -106,14 +106,14 @@ impl Queue {
 
     pub(crate) fn push(&mut self, request: RequestId, command: Command, cost: Cost) {
         let id = command.id.map(Identity::of);
-        let of_bucket = self.by_bucket.entry(command.bucket.clone()).or_default();
+        let of_bucket = self.by_bucket.entry(command.bucket.unshared()).or_default();
         self.bytes[0] += OVERHEAD_BYTES;
         // At the end of the queue, attempts with a short deadline would never get their turn.
         if let Some(repeats) = id.and_then(|id| of_bucket.repeats.get_mut(&id)) {
             return repeats.push_back(request);
         }
         if of_bucket.writes.is_empty() {
-            self.turns.push_back(command.bucket.clone());
+            self.turns.push_back(command.bucket.unshared());
         }
         of_bucket.repeats.extend(id.map(|id| (id, VecDeque::new())));
         self.bytes[usize::from(cost.is_large())] += memory_of(cost);

@@ -159,9 +159,13 @@ pub(super) fn count_elements(kind: u8, bytes: &[u8]) -> usize {
     if kind == RAFT { Message::count_elements(bytes) } else { 0 }
 }
 
-pub(super) fn decode(kind: u8, mut bytes: Bytes) -> Result<Body, &'static str> {
+/// Reads a body. All that it keeps of `bytes` passes through `own`: the whole body, or each entry of an append.
+pub(super) fn decode(kind: u8, bytes: Bytes, own: impl Fn(Bytes) -> Bytes) -> Result<Body, &'static str> {
+    if kind == RAFT {
+        return Message::decode(bytes).map(|message| Body::Raft(message.map_payloads(own)));
+    }
+    let mut bytes = own(bytes);
     match kind {
-        RAFT => Message::decode(bytes).map(Body::Raft),
         FORWARD => {
             let id = number(&mut bytes)?;
             let deadline_in_ms = number(&mut bytes)?;

@@ -7,6 +7,8 @@
 //! `length` is the size of the envelopes. `crc32c` covers everything else. `sequence` counts a
 //! link's frames from 1. A frame that arrives twice or late is dropped, so that a forwarded write
 //! is never proposed twice.
+//!
+//! No message that is read keeps much more of its frame in memory than its own bytes: see `unshared`.
 
 use bytes::{Buf, Bytes};
 use thiserror::Error;
@@ -226,6 +228,16 @@ impl FrameReader {
 /// or more, however few it has in the frame. No member sends that many.
 const ELEMENTS_MAX: usize = 1 << 18;
 
+/// A smaller frame may share its allocation with other frames, or be much smaller than it.
+const SHARED_BYTES_MIN: usize = 1 << 20;
+
+/// Copies a part of a frame, unless it is large and nearly all of that frame. A node keeps some parts for long, such
+/// as a task that waits, or an entry whose changes watchers may read. Its limits count only the bytes of such a part,
+/// so the part must not keep the traffic of other groups and buckets in memory.
+fn unshared(part: Bytes, frame_bytes: usize) -> Bytes {
+    if part.len() >= SHARED_BYTES_MIN.max(frame_bytes / 8 * 7) { part } else { Bytes::copy_from_slice(&part) }
+}
+
 /// Reads the content of a frame, or without `assemblies`, the message that fragments have brought.
 fn envelopes(
     mut rest: Bytes,
@@ -235,6 +247,8 @@ fn envelopes(
     mut bulky: Option<&mut Vec<BulkyMessage>>,
 ) -> Result<Vec<Envelope>, FrameError> {
     let (is_large, mut elements) = (rest.len() > ELEMENTS_MAX, 0);
+    let frame_bytes = rest.len();
+    let own = |part| unshared(part, frame_bytes);
     let mut envelopes = Vec::new();
     while rest.has_remaining() {
         if rest.len() < ENVELOPE_HEADER_BYTES {
@@ -267,10 +281,10 @@ fn envelopes(
             continue;
         }
         if Notice::has_kind(kind) {
-            notices.push(Notice::decode(group, kind, rest.split_to(length)).map_err(|error| FrameError(error.0))?);
+            notices.push(Notice::decode(group, kind, own(rest.split_to(length))).map_err(|error| FrameError(error.0))?);
             continue;
         }
-        let body: Body = body::decode(kind, rest.split_to(length)).map_err(FrameError)?;
+        let body: Body = body::decode(kind, rest.split_to(length), own).map_err(FrameError)?;
         if body::format(&body) > format {
             return Err(FrameError("an envelope with what came with a later format than the link's"));
         }
@@ -304,6 +318,35 @@ mod tests {
         assert_eq!(reader.read(frame(1, 2, &sent)), Ok(None), "late");
         assert_eq!(reader.read(frame(2, 1, &sent)), Ok(Some(sent.clone())), "a new link counts anew");
         assert_eq!(reader.read(frame(1, 9, &sent)), Ok(None), "of an older link");
+    }
+
+    #[test]
+    fn only_a_message_that_fills_its_frame_keeps_it_in_memory() {
+        let append = |sizes: &[usize]| {
+            let entry = |&size| raft::eraftpb::Entry { data: vec![7; size].into(), ..Default::default() };
+            let message = raft::eraftpb::Message { entries: sizes.iter().map(entry).collect(), ..Default::default() };
+            Envelope { group: GroupId(1), body: Body::Raft(crate::internal::forged_message(message)) }
+        };
+        let put = |size| {
+            let (key, value) = (crate::name::Key::unchecked("key".into()), vec![7; size].into());
+            let write =
+                crate::operation::Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false };
+            let command = crate::operation::Command { bucket: crate::name::BucketName::DEFAULT, id: None, write };
+            Envelope { group: GroupId(2), body: Body::Forward { id: 1, deadline_in_ms: 1, command } }
+        };
+        let is_kept = |sent: &[Envelope], index: usize| {
+            let frame = frame(1, 1, sent);
+            let mut received = FrameReader::default().read(frame.clone()).expect("a frame").expect("a new one");
+            assert!(received == sent);
+            let _message = received.swap_remove(index);
+            drop(received);
+            !frame.is_unique()
+        };
+        let large = SHARED_BYTES_MIN;
+        assert!(is_kept(&[append(&[large]), put(9)], 0) && is_kept(&[append(&[9]), put(large)], 1));
+        assert!(!is_kept(&[append(&[large]), put(9)], 1) && !is_kept(&[append(&[9]), put(large)], 0));
+        assert!(!is_kept(&[append(&[large, large])], 0), "each entry may outlive the others");
+        assert!(!is_kept(&[put(9)], 0), "a small frame shares its allocation with others");
     }
 
     #[test]

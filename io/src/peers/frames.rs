@@ -25,9 +25,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 64 << 10;
 /// The number of reads after which a link yields to other tasks.
 const READS_MAX: u32 = 8;
-/// The size above which a frame gets its own allocation. Smaller frames share one, and the log
-/// keeps entries that refer to it for a long time. A large frame in the same allocation would stay
-/// in memory for as long.
+/// The size above which a frame gets its own allocation. The link would otherwise keep the memory of its largest frame,
+/// and a large entry, which is not copied out of its frame, would keep that of the frames around it.
 const LARGE_FRAME_BYTES: usize = 64 << 10;
 
 /// Serves a link until it ends.

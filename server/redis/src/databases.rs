@@ -1,7 +1,6 @@
 //! The numbered databases of Redis. Number 0 is the default bucket, and the others are `db1` to `db15`. An identity
 //! can have its home as number 0 instead, and then has no other database unless a grant names one.
 
-use bytes::Bytes;
 use drey_core::Error;
 use drey_core::internal::access::{Privileges, User};
 use drey_core::name::BucketName;
@@ -28,7 +27,7 @@ pub(crate) fn all_after(first: &BucketName) -> Vec<BucketName> {
 }
 
 /// Returns the bucket that `SELECT` selects with this number or name, for a client with this database 0.
-pub(crate) fn bucket_named(name: &Bytes, first: &BucketName) -> Result<BucketName, Refusal> {
+pub(crate) fn bucket_named(name: &[u8], first: &BucketName) -> Result<BucketName, Refusal> {
     match str::from_utf8(name)
         .ok()
         .and_then(|text| text.parse::<i64>().ok().filter(|number| number.to_string() == text))
@@ -38,7 +37,8 @@ pub(crate) fn bucket_named(name: &Bytes, first: &BucketName) -> Result<BucketNam
             let number = u8::try_from(number).ok().filter(|number| *number < DATABASES);
             Ok(bucket_of_number(number.ok_or(Refusal::new("ERR DB index is out of range"))?))
         }
-        None => Ok(BucketName::new(name.clone())?),
+        // A connection keeps the name, which must not keep the buffer of its commands.
+        None => Ok(BucketName::new(name.to_vec())?),
     }
 }
 

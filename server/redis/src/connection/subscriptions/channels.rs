@@ -68,7 +68,7 @@ impl Subscription {
             }
             let is_put = |event: &str| self.matches(&(Kind::Keyevent.prefix(&database) + event).into());
             sources.push(Source {
-                bucket: bucket_named(&Bytes::copy_from_slice(database.as_bytes()), first)?,
+                bucket: bucket_named(database.as_bytes(), first)?,
                 topic: match (has_keys, has_events) {
                     (true, true) => Topic::ALL,
                     (true, false) => self.keys(&database)?,
