@@ -57,7 +57,10 @@ impl Message {
     /// Replaces the payloads that [`Self::decode`] has shared.
     pub(crate) fn map_payloads(mut self, replace: impl Fn(Bytes) -> Bytes) -> Message {
         let of_entries = self.0.entries.iter_mut().flat_map(|entry| [&mut entry.data, &mut entry.context]);
-        of_entries.chain([&mut self.0.context]).for_each(|payload| *payload = replace(std::mem::take(payload)));
+        let of_snapshot = self.0.snapshot.as_mut().map(|snapshot| &mut snapshot.data);
+        for payload in of_entries.chain(of_snapshot).chain([&mut self.0.context]) {
+            *payload = replace(std::mem::take(payload));
+        }
         self
     }
 

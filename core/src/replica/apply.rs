@@ -11,7 +11,7 @@ use crate::storage_jobs::job::StorageJob;
 use crate::storage_jobs::{AppliedClock, Committed};
 use crate::types::{LogIndex, Version};
 
-/// About what an unapplied entry takes beside its commands: in Raft's log, in its frame and in its storage job.
+/// About what an unapplied entry takes beside its commands: in Raft's log, in its allocation and in its storage job.
 const ENTRY_OVERHEAD_BYTES: usize = 512;
 /// The groups of a shard take turns at the store between two jobs. The size of an entry does not tell how long it
 /// takes to apply, so a replica that catches up must not put its whole backlog into one job.

@@ -199,7 +199,8 @@ pub(super) fn decode(kind: u8, bytes: Bytes, own: impl Fn(Bytes) -> Bytes) -> Re
             if length > CONFIGURATION_BYTES_MAX || length > bytes.len() {
                 return Err("a snapshot's description is cut short");
             }
-            let configuration = bytes.split_to(length);
+            // The receiver keeps it for the whole transfer, and must not keep the chunk with it.
+            let configuration = Bytes::copy_from_slice(&bytes.split_to(length));
             let chunk = number(&mut bytes)?;
             let last = flag(&mut bytes)?;
             Ok(Body::SnapshotChunk {

@@ -90,7 +90,8 @@ impl Flow {
     }
 }
 
-/// What a message may share a frame with. The receiver keeps entries for long, and each keeps its whole frame in memory.
+/// What a message may share a frame with. A receiver need not copy a large message out of a frame of its own, and one
+/// of an earlier release keeps the whole frame of each entry in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Packing {
     WithEnvelopes,

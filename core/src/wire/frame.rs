@@ -260,7 +260,7 @@ fn envelopes(
             return Err(FrameError("an envelope is cut short"));
         }
         if let Some(bulky) = bulky.as_mut().filter(|_| is_bulky(kind, length)) {
-            bulky.push(BulkyMessage { bytes: rest.split_to(ENVELOPE_HEADER_BYTES + length), format });
+            bulky.push(BulkyMessage { bytes: own(rest.split_to(ENVELOPE_HEADER_BYTES + length)), format });
             continue;
         }
         rest.advance(ENVELOPE_HEADER_BYTES);
@@ -355,9 +355,11 @@ mod tests {
         let reply = Ok(crate::operation::Reply::Batch { version: crate::Version(1), results });
         let bulky = Envelope { group: GroupId(1), body: Body::ForwardReply { id: 1, reply } };
         let mut reader = FrameReader::leaving_bulky(FORMAT);
-        assert_eq!(reader.read(frame(1, 1, &[ack(1), bulky.clone(), ack(2)])), Ok(Some(vec![ack(1), ack(2)])));
+        let sent = frame(1, 1, &[ack(1), bulky.clone(), bulky.clone(), ack(2)]);
+        assert_eq!(reader.read(sent.clone()), Ok(Some(vec![ack(1), ack(2)])));
+        assert!(sent.is_unique(), "neither reply keeps the other one in memory");
         let decoded: Vec<_> = reader.take_bulky().into_iter().map(BulkyMessage::decode).collect();
-        assert_eq!(decoded, [Ok(vec![bulky.into()])]);
+        assert_eq!(decoded, [Ok(vec![bulky.clone().into()]), Ok(vec![bulky.into()])]);
     }
 
     #[test]
