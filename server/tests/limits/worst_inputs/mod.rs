@@ -135,8 +135,10 @@ pub(super) fn walk(
         if !cost.is_within(cost_max) {
             writeln!(faults, "{row}, {what}: {cost:?} is above {cost_max:?}").unwrap();
         }
-        if before.is_some_and(|before| before != state(&target)) {
-            writeln!(faults, "{row}, {what}: it has changed something").unwrap();
+        if let Some(before) = before {
+            for (before, after) in before.iter().zip(state(&target)).filter(|(before, after)| *before != after) {
+                writeln!(faults, "{row}, {what}: it has changed {before:.500} into {after:.500}").unwrap();
+            }
         }
     }
     assert!(faults.is_empty(), "\n{faults}");
