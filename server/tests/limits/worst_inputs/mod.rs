@@ -149,8 +149,18 @@ pub(super) fn walk(
 fn state(target: &Target) -> Vec<String> {
     let buckets = ["default".to_owned(), target.history_bucket(), target.keyspace()];
     let scans = buckets.map(|bucket| format!("GET /v1/buckets/{bucket}/keys?prefix=~none"));
-    let lists = ["GET /v1/tokens", "GET /v1/members", "GET /v1/snapshots", "POST /v3/lease/leases"];
-    scans.iter().map(String::as_str).chain(lists).map(|line| target.fetch(line)).collect()
+    let lists = ["GET /v1/tokens", "GET /v1/members", "GET /v1/snapshots"];
+    scans.iter().map(String::as_str).chain(lists).map(|line| target.fetch(line)).chain([leases(target)]).collect()
+}
+
+/// Returns the list of leases in the order of their ids. The node orders it by the time that is left, which changes
+/// without any call: a node that has stalled gives all leases their full TTL again.
+fn leases(target: &Target) -> String {
+    let mut list: serde_json::Value = serde_json::from_str(&target.fetch("POST /v3/lease/leases")).unwrap();
+    if let Some(leases) = list.get_mut("leases").and_then(serde_json::Value::as_array_mut) {
+        leases.sort_by_cached_key(ToString::to_string);
+    }
+    list.to_string()
 }
 
 /// Checks that each call has an input, and each input a call.
