@@ -159,7 +159,8 @@ pub(super) fn count_elements(kind: u8, bytes: &[u8]) -> usize {
     if kind == RAFT { Message::count_elements(bytes) } else { 0 }
 }
 
-/// Reads a body. All that it keeps of `bytes` passes through `own`: the whole body, or each entry of an append.
+/// Decodes a body. `own` may copy bytes out of their frame. It is called for each payload of a Raft message, and
+/// once for the whole of any other body.
 pub(super) fn decode(kind: u8, bytes: Bytes, own: impl Fn(Bytes) -> Bytes) -> Result<Body, &'static str> {
     if kind == RAFT {
         return Message::decode(bytes).map(|message| Body::Raft(message.map_payloads(own)));

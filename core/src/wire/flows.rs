@@ -90,8 +90,10 @@ impl Flow {
     }
 }
 
-/// What a message may share a frame with. A receiver need not copy a large message out of a frame of its own, and one
-/// of an earlier release keeps the whole frame of each entry in memory.
+/// Which other messages may share a frame with a message.
+///
+/// A large message travels alone, so that the receiver can keep it without a copy. Notices travel apart from
+/// envelopes, because earlier releases keep the whole frame of each log entry in memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Packing {
     WithEnvelopes,

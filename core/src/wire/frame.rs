@@ -231,9 +231,10 @@ const ELEMENTS_MAX: usize = 1 << 18;
 /// A smaller frame may share its allocation with other frames, or be much smaller than it.
 const SHARED_BYTES_MIN: usize = 1 << 20;
 
-/// Copies a part of a frame, unless it is large and nearly all of that frame. A node keeps some parts for long, such
-/// as a task that waits, or an entry whose changes watchers may read. Its limits count only the bytes of such a part,
-/// so the part must not keep the traffic of other groups and buckets in memory.
+/// Copies a message or a log entry out of its frame, unless it is large and fills nearly all of the frame.
+///
+/// A slice keeps its whole frame in memory, but the node's memory limits count only the length of the slice. That
+/// matters for what the node holds for long, such as a waiting task, or an entry whose changes watchers may read.
 fn unshared(part: Bytes, frame_bytes: usize) -> Bytes {
     if part.len() >= SHARED_BYTES_MIN.max(frame_bytes / 8 * 7) { part } else { Bytes::copy_from_slice(&part) }
 }
@@ -328,7 +329,8 @@ mod tests {
             Envelope { group: GroupId(1), body: Body::Raft(crate::internal::forged_message(message)) }
         };
         let put = |size| {
-            let (key, value) = (crate::name::Key::unchecked("key".into()), vec![7; size].into());
+            let key = crate::name::Key::unchecked("key".into());
+            let value = vec![7; size].into();
             let write =
                 crate::operation::Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false };
             let command = crate::operation::Command { bucket: crate::name::BucketName::DEFAULT, id: None, write };

@@ -25,8 +25,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 64 << 10;
 /// The number of reads after which a link yields to other tasks.
 const READS_MAX: u32 = 8;
-/// The size above which a frame gets its own allocation. The link would otherwise keep the memory of its largest frame,
-/// and a large entry, which is not copied out of its frame, would keep that of the frames around it.
+/// A frame above this size gets an allocation of its own, for two reasons. The read buffer of the link does not stay as
+/// large as its largest frame. And a large entry, which is not copied, does not keep other frames in memory.
 const LARGE_FRAME_BYTES: usize = 64 << 10;
 
 /// Serves a link until it ends.

@@ -134,8 +134,8 @@ impl<'a> Generator<'a> {
         }
     }
 
-    /// Draws a write that takes a collection for a plain key, or a bucket without a history for a keyspace. Few
-    /// states have a collection, so chance alone seldom aims at one.
+    /// Draws a write that is likely to meet a key or a bucket of the wrong kind: a write of a plain value to a
+    /// collection, a creation, or a write of a keyspace. Few states have a collection, so other writes seldom meet one.
     fn write_of_wrong_kind(&self) -> Write {
         match (self.dice.pick_any(self.collection_keys()), self.dice.below(4)) {
             (Some(key), 0 | 1) => self.write_of_value(key),
