@@ -18,7 +18,7 @@ use futures_lite::stream::BoxedLocal;
 
 use crate::context::{Responder, StreamContext, header};
 use crate::errors::{Failure, Served};
-use crate::queue::{self, Place};
+use crate::queue::{self, Entered, Place};
 use crate::responses::key_value;
 use crate::{kv, requests};
 
@@ -31,20 +31,28 @@ fn without_code(Failure(status): Failure) -> Failure {
     Failure::new(if is_mistake { Code::Unknown } else { status.code }, status.message)
 }
 
-/// Waits for the first place. Returns also the value of its key.
-async fn acquire(keyspace: Keyspace<'_>, request: &QueueRequest) -> Served<(CampaignResponse, Bytes)> {
+/// Copies the fields of a request that may wait. As slices, they would keep its whole message in memory.
+fn copied(QueueRequest { name, lease, value }: QueueRequest) -> QueueRequest {
+    QueueRequest { name: Bytes::copy_from_slice(&name), lease, value: Bytes::copy_from_slice(&value) }
+}
+
+/// Waits for the first place. Returns also whether its key has the value of the request.
+async fn acquire(keyspace: Keyspace<'_>, request: &QueueRequest) -> Served<(CampaignResponse, bool)> {
     requests::check_size(request.value.len(), EtcdLimits::of(keyspace.call.client()))?;
+    keyspace.call.keep_request();
     let lease = match request.lease {
         0 => keyspace.grant(0, OWN_LEASE_MS).await?.1.id.cast_signed(),
         lease => lease,
     };
-    let (position, own) = Place::new(&request.name, lease)?.acquire(keyspace, &request.value).await?;
-    let leader = LeaderKey { name: request.name.clone(), key: own.entry.key, rev: own.created.0.cast_signed(), lease };
-    Ok((CampaignResponse { header: header(keyspace, position), leader: Some(leader) }, own.entry.value))
+    let (position, Entered { own, has_value, .. }) =
+        Place::new(&request.name, lease)?.acquire(keyspace, &request.value).await?;
+    let leader = LeaderKey { name: request.name.clone(), key: own.key, rev: own.created.0.cast_signed(), lease };
+    Ok((CampaignResponse { header: header(keyspace, position), leader: Some(leader) }, has_value))
 }
 
-pub(crate) async fn lock(keyspace: Keyspace<'_>, request: QueueRequest) -> Served<LockResponse> {
-    let request = QueueRequest { value: Bytes::new(), ..request };
+pub(crate) async fn lock(keyspace: Keyspace<'_>, mut request: QueueRequest) -> Served<LockResponse> {
+    request.value = Bytes::new();
+    let request = copied(request);
     let (CampaignResponse { header, leader }, _) = acquire(keyspace, &request).await.map_err(without_code)?;
     Ok(LockResponse { header, key: leader.unwrap_or_default().key })
 }
@@ -55,8 +63,9 @@ pub(crate) async fn unlock(keyspace: Keyspace<'_>, request: UnlockRequest) -> Se
 }
 
 pub(crate) async fn campaign(keyspace: Keyspace<'_>, request: QueueRequest) -> Served<CampaignResponse> {
-    let (response, value) = acquire(keyspace, &request).await.map_err(without_code)?;
-    if value != request.value {
+    let request = copied(request);
+    let (response, has_value) = acquire(keyspace, &request).await.map_err(without_code)?;
+    if !has_value {
         proclaim(keyspace, LeaderRequest { leader: response.leader.clone(), value: request.value }).await?;
     }
     Ok(response)

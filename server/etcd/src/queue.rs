@@ -18,6 +18,8 @@ use drey_core::wire::format::FORMAT_WITH_BOUNDS;
 use drey_core::{Error, Version};
 use drey_io::runtime;
 use drey_service::Backend;
+use drey_service::budgets::Held;
+use drey_service::internal::hold_instead_of_request;
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::TIMEOUT_DEFAULT_MS;
 use futures_lite::future::BoxedLocal;
@@ -50,11 +52,28 @@ struct Waiter<'a> {
     may_be_queued: bool,
     /// The version at which this call created the key, once it has had to wait.
     waited_as: Option<Version>,
+    /// Counts the value of the call, once it has had to wait.
+    value_memory: Option<Held>,
+}
+
+/// What a waiter remembers of a key in the queue. It keeps no part of a reply, which can be large.
+pub(crate) struct Queued {
+    pub key: Bytes,
+    pub created: Version,
+    version: Version,
+}
+
+impl Queued {
+    fn of(found: &KeyValue) -> Queued {
+        Queued { key: Bytes::copy_from_slice(&found.entry.key), created: found.created, version: found.entry.version }
+    }
 }
 
 /// The key of a place, after a call has entered it.
-struct Entered {
-    own: KeyValue,
+pub(crate) struct Entered {
+    pub own: Queued,
+    /// Whether the key has the value of the call. An earlier call may have created it with another one.
+    pub has_value: bool,
     is_new: bool,
 }
 
@@ -106,9 +125,9 @@ pub(crate) async fn next_change(
 
 /// Waits until the key in front has changed after a version, or one of the two keys is gone. Meanwhile it reads
 /// only these, because all waiters together would read the square of the queue's length.
-async fn wait_behind(keyspace: Keyspace<'_>, own: &KeyValue, ahead: &KeyValue, mut seen: Version) -> Result<(), Error> {
-    while next_change(keyspace, KeyRange::of_key(ahead.entry.key.clone()), seen).await?.is_none() {
-        let both_exist = [own, ahead].map(|found| is_created_at(&found.entry.key, found.created));
+async fn wait_behind(keyspace: Keyspace<'_>, own: &Queued, ahead: &Queued, mut seen: Version) -> Result<(), Error> {
+    while next_change(keyspace, KeyRange::of_key(ahead.key.clone()), seen).await?.is_none() {
+        let both_exist = [own, ahead].map(|queued| is_created_at(&queued.key, queued.created));
         let check = Transaction::new(both_exist.into(), Vec::new(), Vec::new());
         let part = keyspace.call.new_part(TIMEOUT_DEFAULT_MS);
         let (header, branch) = Keyspace { call: &part, ..keyspace }.transaction(Linearizable, check).await?;
@@ -132,9 +151,10 @@ impl Place {
     }
 
     /// Takes the place, or keeps it, and waits until it is the first. Returns its key then.
-    pub(crate) async fn acquire(&self, keyspace: Keyspace<'_>, value: &Bytes) -> Result<(Header, KeyValue), Error> {
+    pub(crate) async fn acquire(&self, keyspace: Keyspace<'_>, value: &Bytes) -> Result<(Header, Entered), Error> {
         use Error::{DeadlineExceeded, NoLeader, OutcomeUnknown};
-        let mut waiter = Waiter { keyspace, place: self, entering: None, may_be_queued: false, waited_as: None };
+        let mut waiter =
+            Waiter { keyspace, place: self, entering: None, may_be_queued: false, waited_as: None, value_memory: None };
         let mut acquired = waiter.wait(value).await;
         // After an error, the caller may hold the lock without knowing it. So an election causes none.
         for _ in 1..ATTEMPTS_MAX {
@@ -153,12 +173,13 @@ impl Place {
     }
 
     async fn enter(&self, keyspace: Keyspace<'_>, value: Bytes) -> Result<Entered, Error> {
-        let (key, value, lease) = (self.key.clone(), Some(value), Some(self.lease));
+        let (key, lease) = (self.key.clone(), Some(self.lease));
         let (is_new, read) = (is_created_at(key.as_bytes(), Version(0)), TransactionOp::Query(self.own_key()));
-        let put = TransactionOp::Set { key, value, lease, with_previous: false };
+        let put = TransactionOp::Set { key, value: Some(value.clone()), lease, with_previous: false };
         let enter = Transaction::new(vec![is_new], vec![put, read.clone()], vec![read]);
         let (_, branch) = keyspace.transaction(Linearizable, enter).await?;
-        Ok(Entered { is_new: branch.succeeded, own: found_entry(branch.results).ok_or(Error::OutcomeUnknown)? })
+        let found = found_entry(branch.results).ok_or(Error::OutcomeUnknown)?;
+        Ok(Entered { own: Queued::of(&found), has_value: found.entry.value == value, is_new: branch.succeeded })
     }
 
     /// Returns the key in front of this one, unless this one is gone.
@@ -166,7 +187,7 @@ impl Place {
         &self,
         keyspace: Keyspace<'_>,
         created: Version,
-    ) -> Result<(Header, Option<Option<KeyValue>>), Error> {
+    ) -> Result<(Header, Option<Option<Queued>>), Error> {
         let mut ahead = first_of(self.queue.clone());
         (ahead.read.reverse, ahead.read.keys_only, ahead.created) = (true, true, Version(0)..=created.previous());
         let exists = is_created_at(self.key.as_bytes(), created);
@@ -174,26 +195,26 @@ impl Place {
         // A waiter must not keep the memory of a reply.
         let part = keyspace.call.new_part(TIMEOUT_DEFAULT_MS);
         let (header, branch) = Keyspace { call: &part, ..keyspace }.transaction(Linearizable, look).await?;
-        Ok((header, branch.succeeded.then(|| found_entry(branch.results))))
+        Ok((header, branch.succeeded.then(|| found_entry(branch.results).as_ref().map(Queued::of))))
     }
 
     /// Keeps the call that created this first key from removing it. Returns whether the key exists.
-    async fn take_over(&self, keyspace: Keyspace<'_>, own: &KeyValue) -> Result<bool, Error> {
-        if own.entry.version != own.created {
+    async fn take_over(&self, keyspace: Keyspace<'_>, own: &Queued) -> Result<bool, Error> {
+        if own.version != own.created {
             return Ok(true);
         }
         let mut first = first_of(self.queue.clone());
         (first.read.at, first.read.keys_only) = (Some(own.created), true);
         match keyspace.query(Linearizable, first).await {
             // Its creator has not waited. As in etcd, locking again then takes no revision.
-            Ok((_, found)) if found.entries.first().is_some_and(|first| first.entry.key == own.entry.key) => {
+            Ok((_, found)) if found.entries.first().is_some_and(|first| first.entry.key == own.key) => {
                 return Ok(true);
             }
             Ok(_) | Err(Error::Compacted(_)) => {}
             Err(error) => return Err(error),
         }
         let touch = TransactionOp::Set { key: self.key.clone(), value: None, lease: None, with_previous: false };
-        let touch = Transaction::new(vec![is_created_at(&own.entry.key, own.created)], vec![touch], Vec::new());
+        let touch = Transaction::new(vec![is_created_at(&own.key, own.created)], vec![touch], Vec::new());
         Ok(keyspace.transaction(Linearizable, touch).await?.1.succeeded)
     }
 
@@ -226,15 +247,16 @@ impl Place {
 }
 
 impl Waiter<'_> {
-    async fn wait(&mut self, value: &Bytes) -> Result<(Header, KeyValue), Error> {
+    async fn wait(&mut self, value: &Bytes) -> Result<(Header, Entered), Error> {
         let (keyspace, place) = (self.keyspace, self.place);
         loop {
-            let Entered { own, is_new } = self.enter(value).await?;
+            let entered = self.enter(value).await?;
+            let (own, is_new) = (&entered.own, entered.is_new);
             // The key is gone if an earlier call of this client has given up, or the lease has ended.
             while let (header, Some(ahead)) = place.look_ahead(keyspace, own.created).await? {
                 let Some(ahead) = ahead else {
-                    if is_new || place.take_over(keyspace, &own).await? {
-                        return Ok((header, own));
+                    if is_new || place.take_over(keyspace, own).await? {
+                        return Ok((header, entered));
                     }
                     break;
                 };
@@ -242,7 +264,10 @@ impl Waiter<'_> {
                 if is_new && keyspace.call.backend().access().format() >= FORMAT_WITH_BOUNDS {
                     self.waited_as = Some(own.created);
                 }
-                wait_behind(keyspace, &own, &ahead, header.version).await?;
+                if self.value_memory.is_none() {
+                    self.value_memory = Some(hold_instead_of_request(keyspace.call, value.len())?);
+                }
+                wait_behind(keyspace, own, &ahead, header.version).await?;
             }
         }
     }

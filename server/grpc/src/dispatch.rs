@@ -148,7 +148,7 @@ impl IncomingCall<'_> {
     {
         let call = self.call;
         let Received { message, guard, is_oversized } = self.receive().await?;
-        let decode = || message::decode(message);
+        let decode = || message::decode_copy(message);
         let request = if is_oversized { Box::pin(on_own_thread(decode)).await? } else { decode()? };
         call.release_items();
         Ok(ResponseBody::Stream { messages: serve(call, request).await?, _call: guard })

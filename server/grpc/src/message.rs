@@ -74,7 +74,17 @@ pub(crate) fn count_fields(bytes: &[u8]) -> Result<usize, Refusal> {
 /// Decodes a message without its prefix.
 #[inline(never)] // It has several callers, and each would get a copy of the decoder.
 pub(crate) fn decode<M: Message + Default>(message: Decodable) -> Result<M, Refusal> {
-    M::decode(message.into_bytes()).map_err(|error| Refusal::malformed(format!("cannot decode the request: {error}")))
+    M::decode(message.into_bytes()).map_err(undecodable)
+}
+
+/// Like [`decode`], for a call that outlives the reservation of its request. It copies the fields, because as slices
+/// they would keep the whole message in memory.
+pub(crate) fn decode_copy<M: Message + Default>(message: Decodable) -> Result<M, Refusal> {
+    M::decode(&message.into_bytes()[..]).map_err(undecodable)
+}
+
+fn undecodable(error: prost::DecodeError) -> Refusal {
+    Refusal::malformed(format!("cannot decode the request: {error}"))
 }
 
 /// Receives the only message of a request. Its kind of call allows `bytes_max`.

@@ -97,7 +97,7 @@ pub mod internal {
     pub mod regions {
         pub use crate::regions::{claim, promote, set_region};
     }
-    pub use crate::call::decoding::{Decodable, reserve_oversized};
+    pub use crate::call::decoding::{Decodable, hold_instead_of_request, reserve_oversized};
     pub use crate::call::excess::charge_reply;
     pub use crate::call::lists::{checked_list, reserved_list};
     pub use crate::collections::message_of_entry;

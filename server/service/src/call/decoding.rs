@@ -5,6 +5,7 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::internal::Cost;
 
+use crate::budgets::{Held, Resource};
 use crate::{Backend, Call};
 
 /// Each call has the memory for so many operations, because the number of calls is limited.
@@ -44,6 +45,16 @@ impl Decodable {
 /// Waits for the turn of a request that a call is about to build, if that is oversized.
 pub async fn reserve_oversized<B: Backend>(call: &Call<B>, cost: Cost) -> Result<(), Error> {
     if cost.memory_bytes() > Cost::USUAL_BYTES_MAX { reserve(call, cost).await } else { Ok(()) }
+}
+
+/// Exchanges the memory of a request for so many bytes that may be held, in a call that begins to wait for other
+/// clients. Such a call must keep nothing else of its request.
+pub fn hold_instead_of_request<B: Backend>(call: &Call<B>, bytes: usize) -> Result<Held, Error> {
+    let mut held = call.client.hold_nothing(Resource::HeldBytes);
+    held.grow_to(bytes)?;
+    call.request.take();
+    call.release_items();
+    Ok(held)
 }
 
 async fn reserve<B: Backend>(call: &Call<B>, cost: Cost) -> Result<(), Error> {

@@ -16,6 +16,7 @@ mod redis;
 mod rest;
 mod target;
 mod usual_calls;
+mod waiting_calls;
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
