@@ -11,7 +11,7 @@ use drey_etcd_api::{
 };
 use drey_service::Outgoing;
 use drey_service::internal::EtcdLimits;
-use drey_service::keyspace::Keyspace;
+use drey_service::keyspace::{Keyspace, Watcher};
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
 use futures_lite::StreamExt;
 use futures_lite::stream::BoxedLocal;
@@ -113,8 +113,10 @@ pub(crate) async fn leader(keyspace: Keyspace<'_>, request: QueueRequest) -> Ser
 pub(crate) struct Observer {
     context: StreamContext,
     requests: BoxedLocal<Served<QueueRequest>>,
-    /// The keys of the election, and the version at which they were last read.
-    seen: Option<(KeyRange, Version)>,
+    /// The keys of the election, and their watcher.
+    election: Option<(KeyRange, Box<Watcher>)>,
+    /// The version at which these keys were last read.
+    seen: Version,
     /// The key and the version that were last sent.
     sent: (Vec<u8>, Version),
 }
@@ -123,25 +125,29 @@ impl Responder for Observer {
     type Request = QueueRequest;
 
     fn new(context: StreamContext, requests: BoxedLocal<Served<QueueRequest>>) -> Observer {
-        Observer { context, requests, seen: None, sent: Default::default() }
+        Observer { context, requests, election: None, seen: Version(0), sent: Default::default() }
     }
 
     async fn next(&mut self) -> Served<Option<Outgoing>> {
         loop {
             let part = self.context.call.new_part(TIMEOUT_DEFAULT_MS);
             let keyspace = Keyspace { call: &part, ..self.context.keyspace() };
-            let (keys, at) = match self.seen.clone() {
-                Some((keys, version)) => (keys.clone(), queue::next_change(keyspace, keys, version).await?),
-                None => (queue::keys_of(&self.requests.try_next().await?.unwrap_or_default().name)?, None),
+            let (keys, at) = match &mut self.election {
+                Some((keys, watcher)) => (keys.clone(), queue::next_change(watcher, keys.clone(), self.seen).await?),
+                None => {
+                    let keys = queue::keys_of(&self.requests.try_next().await?.unwrap_or_default().name)?;
+                    self.election = Some((keys.clone(), Box::new(keyspace.watch(keys.clone(), self.seen, false)?)));
+                    (keys, None)
+                }
             };
-            let mut query = queue::first_of(keys.clone());
+            let mut query = queue::first_of(keys);
             query.read.at = at;
             let (mut position, mut found) = match keyspace.query(Linearizable, query).await {
                 Err(Error::Compacted(_)) => continue,
                 answer => answer?,
             };
             position.version = at.unwrap_or(position.version);
-            self.seen = Some((keys, position.version));
+            self.seen = position.version;
             let Some(first) = found.entries.pop() else { continue };
             let current = (first.entry.key.to_vec(), first.entry.version);
             if std::mem::replace(&mut self.sent, current) != self.sent {

@@ -19,8 +19,8 @@ use drey_core::{Error, Version};
 use drey_io::runtime;
 use drey_service::Backend;
 use drey_service::budgets::Held;
-use drey_service::internal::hold_instead_of_request;
-use drey_service::keyspace::Keyspace;
+use drey_service::internal::{hold_instead_of_request, restart_watcher};
+use drey_service::keyspace::{Keyspace, Watcher};
 use drey_service::rpc::TIMEOUT_DEFAULT_MS;
 use futures_lite::future::BoxedLocal;
 
@@ -50,10 +50,12 @@ struct Waiter<'a> {
     /// The write that creates the key. It must end before the key is removed.
     entering: Option<BoxedLocal<Result<Entered, Error>>>,
     may_be_queued: bool,
+    /// Whether this call, and not an earlier one with the same lease, may have created the key.
+    may_have_created: bool,
     /// The version at which this call created the key, once it has had to wait.
     waited_as: Option<Version>,
-    /// Counts the value of the call, once it has had to wait.
-    value_memory: Option<Held>,
+    /// The watcher of the call and the memory of its value, once it has had to wait.
+    room: Option<(Watcher, Held)>,
 }
 
 /// What a waiter remembers of a key in the queue. It keeps no part of a reply, which can be large.
@@ -109,12 +111,15 @@ pub(crate) fn removal(key: &Bytes) -> TransactionOp {
 }
 
 /// Waits a while for a change after a version. Returns its version, if there was one.
+///
+/// A call uses one watcher for all its waits. If it gave that up in between, a newer call could take its room.
 pub(crate) async fn next_change(
-    keyspace: Keyspace<'_>,
+    watcher: &mut Watcher,
     range: KeyRange,
     after: Version,
 ) -> Result<Option<Version>, Error> {
-    let (mut watcher, end_ms) = (keyspace.watch(range, after.next(), false)?, runtime::now().mono_ms + CHECK_MS / 2);
+    restart_watcher(watcher, range, after.next());
+    let end_ms = runtime::now().mono_ms + CHECK_MS / 2;
     loop {
         let batch = watcher.read(CHECK_MS, pending()).await?;
         if !batch.events.is_empty() || batch.compacted.is_some() || runtime::now().mono_ms > end_ms {
@@ -125,8 +130,14 @@ pub(crate) async fn next_change(
 
 /// Waits until the key in front has changed after a version, or one of the two keys is gone. Meanwhile it reads
 /// only these, because all waiters together would read the square of the queue's length.
-async fn wait_behind(keyspace: Keyspace<'_>, own: &Queued, ahead: &Queued, mut seen: Version) -> Result<(), Error> {
-    while next_change(keyspace, KeyRange::of_key(ahead.key.clone()), seen).await?.is_none() {
+async fn wait_behind(
+    keyspace: Keyspace<'_>,
+    watcher: &mut Watcher,
+    own: &Queued,
+    ahead: &Queued,
+    mut seen: Version,
+) -> Result<(), Error> {
+    while next_change(watcher, KeyRange::of_key(ahead.key.clone()), seen).await?.is_none() {
         let both_exist = [own, ahead].map(|queued| is_created_at(&queued.key, queued.created));
         let check = Transaction::new(both_exist.into(), Vec::new(), Vec::new());
         let part = keyspace.call.new_part(TIMEOUT_DEFAULT_MS);
@@ -153,8 +164,15 @@ impl Place {
     /// Takes the place, or keeps it, and waits until it is the first. Returns its key then.
     pub(crate) async fn acquire(&self, keyspace: Keyspace<'_>, value: &Bytes) -> Result<(Header, Entered), Error> {
         use Error::{DeadlineExceeded, NoLeader, OutcomeUnknown};
-        let mut waiter =
-            Waiter { keyspace, place: self, entering: None, may_be_queued: false, waited_as: None, value_memory: None };
+        let mut waiter = Waiter {
+            keyspace,
+            place: self,
+            entering: None,
+            may_be_queued: false,
+            waited_as: None,
+            may_have_created: false,
+            room: None,
+        };
         let mut acquired = waiter.wait(value).await;
         // After an error, the caller may hold the lock without knowing it. So an election causes none.
         for _ in 1..ATTEMPTS_MAX {
@@ -264,12 +282,21 @@ impl Waiter<'_> {
                 if is_new && keyspace.call.backend().access().format() >= FORMAT_WITH_BOUNDS {
                     self.waited_as = Some(own.created);
                 }
-                if self.value_memory.is_none() {
-                    self.value_memory = Some(hold_instead_of_request(keyspace.call, value.len())?);
-                }
-                wait_behind(keyspace, own, &ahead, header.version).await?;
+                wait_behind(keyspace, self.watcher(value)?, own, &ahead, header.version).await?;
             }
         }
+    }
+
+    /// Returns the watcher of the call. The first time, takes all room that the call needs for waiting.
+    fn watcher(&mut self, value: &Bytes) -> Result<&mut Watcher, Error> {
+        let take_room = || {
+            let watcher = self.keyspace.watch(self.place.own_key().read.range, Version(0), false)?;
+            Ok((watcher, hold_instead_of_request(self.keyspace.call, value.len())?))
+        };
+        let room = self.room.take().map_or_else(take_room, Ok::<_, Error>);
+        // If a repeated call is refused, the earlier one must keep its place.
+        let room = room.inspect_err(|_| self.may_be_queued = self.may_have_created)?;
+        Ok(&mut self.room.insert(room).0)
     }
 
     async fn enter(&mut self, value: &Bytes) -> Result<Entered, Error> {
@@ -280,6 +307,7 @@ impl Waiter<'_> {
         self.entering = None;
         let may_be_applied = |error: &Error| matches!(error.plain(), Error::DeadlineExceeded | Error::OutcomeUnknown);
         self.may_be_queued |= entered.as_ref().err().is_none_or(may_be_applied);
+        self.may_have_created |= entered.as_ref().map_or_else(may_be_applied, |entered| entered.is_new);
         entered
     }
 }

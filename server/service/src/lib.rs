@@ -107,6 +107,7 @@ pub mod internal {
     pub use crate::json::facts::JsonFacts;
     pub use crate::keys::{counts, described, facts, kv, largest, scan, search, watch};
     pub use crate::keyspace::parts::{RangePart, RangeParts, RangeTotals};
+    pub use crate::keyspace::watch::restart_watcher;
     pub use crate::live::records;
     pub use crate::logging::audit_file::audit_to;
     pub use crate::metrics::rpc_counts::RpcCount;

@@ -93,7 +93,9 @@ impl Resource {
 
     fn describe(self) -> &'static str {
         match self {
-            Resource::HeldBytes => "bytes are held by subscriptions, watches, blocked commands and transactions",
+            Resource::HeldBytes => {
+                "bytes are held by subscriptions, watches, blocked commands, campaigns and transactions"
+            }
             Resource::MessageBytes => "bytes of messages wait for subscribers",
             Resource::BufferBytes | Resource::WindowBytes => "bytes are in the buffers",
             Resource::WaitingRequests => "requests wait for memory",

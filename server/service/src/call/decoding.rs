@@ -47,8 +47,8 @@ pub async fn reserve_oversized<B: Backend>(call: &Call<B>, cost: Cost) -> Result
     if cost.memory_bytes() > Cost::USUAL_BYTES_MAX { reserve(call, cost).await } else { Ok(()) }
 }
 
-/// Exchanges the memory of a request for so many bytes that may be held, in a call that begins to wait for other
-/// clients. Such a call must keep nothing else of its request.
+/// Returns the memory of a request to its pool, and counts `bytes` as `held_bytes` instead. A call does this when it
+/// begins to wait for other clients. It must keep no more of its request than that.
 pub fn hold_instead_of_request<B: Backend>(call: &Call<B>, bytes: usize) -> Result<Held, Error> {
     let mut held = call.client.hold_nothing(Resource::HeldBytes);
     held.grow_to(bytes)?;

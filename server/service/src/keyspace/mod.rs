@@ -5,7 +5,7 @@ mod homes;
 mod leases;
 mod pages;
 pub(crate) mod parts;
-mod watch;
+pub(crate) mod watch;
 
 use drey_core::internal::access::{ETCD_BUCKET, Privileges};
 use drey_core::internal::small_limits;

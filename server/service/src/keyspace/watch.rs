@@ -59,18 +59,27 @@ impl Keyspace<'_> {
     fn watcher(self, range: KeyRange, from: Version, with_previous: bool, places: usize) -> Result<Watcher, Error> {
         range.check()?;
         let (permit, range) = crate::keys::watch::begin(self.call, &range, places)?;
-        let mut read = EventsRead::default();
-        (read.range, read.from, read.with_previous) = (range, from.max(FIRST_VERSION), with_previous);
-        read.bytes_max = SMALL_REPLY_BYTES_MAX;
         Ok(Watcher {
             _permit: permit,
             watching: self.call.backend().metrics().watch(),
             call: self.call.new_part(0),
             name: self.name.clone(),
-            read,
+            read: first_read(range, from, with_previous),
             reads_store: false,
         })
     }
+}
+
+fn first_read(range: KeyRange, from: Version, with_previous: bool) -> EventsRead {
+    let mut read = EventsRead::default();
+    (read.range, read.from, read.with_previous) = (range, from.max(FIRST_VERSION), with_previous);
+    read.bytes_max = SMALL_REPLY_BYTES_MAX;
+    read
+}
+
+/// Starts a watcher anew, on a range of about the same size. Unlike a new watcher, it cannot be refused by a limit.
+pub fn restart_watcher(watcher: &mut Watcher, range: KeyRange, from: Version) {
+    (watcher.read, watcher.reads_store) = (first_read(range, from, watcher.read.with_previous), false);
 }
 
 impl Watcher {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use drey_client::proto::tail_item::Item as ProtoItem;
 use drey_client::proto::{self, LogField, TailItem, TailRequest, TailResponse};
 use drey_core::Error;
+use drey_core::name::BucketName;
 use drey_io::{OtherMember, runtime};
 use futures_lite::{Stream, future, stream};
 use tracing::Level;
@@ -79,6 +80,9 @@ async fn of_other(
 
 fn filter(request: TailRequest) -> Result<Filter, Error> {
     let TailRequest { logs, calls, level, slower_than_us, bucket, .. } = request;
+    if !bucket.is_empty() {
+        BucketName::new(bucket.clone())?;
+    }
     let is_all = !logs && !calls;
     let unknown = |_| Error::invalid("the level must be error, warn, info, debug or trace");
     Ok(Filter {

@@ -171,3 +171,30 @@ fn the_values_of_waiting_candidates_are_limited_and_hold_up_no_write() {
         connection.wait_for_watches(WAITERS_MAX).await;
     });
 }
+
+#[test]
+fn refused_calls_take_no_place_from_a_waiter() {
+    let (_node, target) = start("--memory 256MiB --max-watches-per-client 2");
+    send(&target, "/etcdserverpb.Lease/LeaseGrant", LeaseGrantRequest { ttl: 86_400, id: 3 });
+    send(&target, LOCK, candidate("lock", 1, 0));
+    let [second, third, newcomer] = [2, 3, 0].map(|lease| candidate("lock", lease, 0).encode_to_vec());
+    run(async {
+        let connection = Connection::to(&target).await;
+        let mut waiters = connection.queue_up(LOCK, &second, 1).await;
+        waiters.push(connection.open(LOCK, &third).await);
+        connection.wait_for_watches(2).await;
+        // Each change of the holder's key makes the first waiter look at the queue again.
+        for message in [&second, &newcomer].into_iter().cycle().take(40) {
+            let change = PutRequest { key: "lock/1".into(), lease: 1, ..Default::default() }.encode_to_vec();
+            let changed = connection.open("/etcdserverpb.KV/Put", &change).await;
+            let refused = connection.open(LOCK, message).await;
+            assert_eq!(changed.await.unwrap().headers().get("grpc-message"), None);
+            assert_eq!(refused.await.unwrap().headers()["grpc-status"], "8");
+        }
+        for (id, waiter) in (1..).zip(waiters) {
+            let revoke = LeaseRequest { id, keys: false }.encode_to_vec();
+            connection.open("/etcdserverpb.Lease/LeaseRevoke", &revoke).await.await.unwrap();
+            assert_eq!(waiter.await.unwrap().headers().get("grpc-message"), None);
+        }
+    });
+}

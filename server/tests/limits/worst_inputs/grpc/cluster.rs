@@ -31,6 +31,8 @@ pub(super) fn cluster() -> Vec<Input> {
             ..Default::default()
         })
         .refused("level"),
+        call("Cluster/Tail", "an endless bucket", |_| TailRequest { bucket: endless(), ..Default::default() })
+            .refused("bucket"),
         call("Cluster/Join", "an endless name", |_| JoinRequest { name: endless(), ..Default::default() })
             .refused("name"),
         call("Cluster/Invite", "an endless name", |_| InviteRequest { name: endless(), ..Default::default() })
