@@ -26,8 +26,15 @@ pub(crate) fn run(
         return Some(Err(error));
     }
     let memory_bytes = interpreter.task_memory_bytes();
-    let source =
-        Source::new(view, group, task.bucket.clone(), Moment::Present(clock_ms), memory_bytes, Predecessor::default());
+    let source = Source::new(
+        view,
+        group,
+        task.bucket.clone(),
+        None,
+        Moment::Present(clock_ms),
+        memory_bytes,
+        Predecessor::default(),
+    );
     // The format only decides what may be written.
     let mut overlay = Overlay::on(source, Waiters::default(), FORMAT);
     overlay.begin_task(task);

@@ -200,8 +200,15 @@ impl Round {
     pub fn run(self, view: Arc<StateView>, interpreter: &mut dyn Interpreter) -> FinishedRound {
         let Round { executor, group, moment, tasks, size, format, waiters, predecessor: former } = self;
         let (predecessor, memory_bytes) = (former.as_ref().map(|it| it.number), interpreter.task_memory_bytes());
-        let source =
-            Source::new(view, group, executor.bucket.clone(), moment, memory_bytes, former.unwrap_or_default());
+        let source = Source::new(
+            view,
+            group,
+            executor.bucket.clone(),
+            executor.term,
+            moment,
+            memory_bytes,
+            former.unwrap_or_default(),
+        );
         let write = RoundWrite { is_below_bound: source.is_below_bound(), ..RoundWrite::default() };
         let mut overlay = Overlay::on(source, waiters, format);
         let (ran, failure, waiters, woken, effects) = Default::default();

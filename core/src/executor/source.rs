@@ -24,7 +24,7 @@ use crate::operation::typed::Entry;
 use crate::sorted::SortedMap;
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
-use crate::types::{GroupId, LogIndex, Version};
+use crate::types::{GroupId, LogIndex, Term, Version};
 
 /// About the memory of an entry in addition to its key and value.
 const ENTRY_OVERHEAD_BYTES: usize = 200;
@@ -34,6 +34,8 @@ pub(super) struct Source {
     view: Arc<StateView>,
     group: GroupId,
     pub bucket: BucketName,
+    /// The term in the name of the round's executor.
+    pub executor_term: Option<Term>,
     moment: Moment,
     /// The reads of the current task.
     pub reads: Reads,
@@ -172,6 +174,7 @@ impl Source {
         view: Arc<StateView>,
         group: GroupId,
         bucket: BucketName,
+        executor_term: Option<Term>,
         moment: Moment,
         memory_bytes: usize,
         predecessor: Predecessor,
@@ -179,7 +182,7 @@ impl Source {
         let pages = ReadPages { bytes_max: memory_bytes.min(TASK_PAGE_BYTES_MAX), ..ReadPages::default() };
         let shared = Arc::new(Shared { pages: Mutex::new(pages), meter: Meter::default() });
         let (reads, functions, has_inherited_ttl) = Default::default();
-        Source { view, group, bucket, moment, reads, shared, functions, predecessor, has_inherited_ttl }
+        Source { view, group, bucket, executor_term, moment, reads, shared, functions, predecessor, has_inherited_ttl }
     }
 
     /// Returns the chain that this round continues, if it may go on.
@@ -297,7 +300,13 @@ impl Source {
     /// Returns None if the bucket does not exist.
     pub(super) fn was_deleted_since(&self, key: &Key, data_version: Version, pop: TaskPosition) -> Option<bool> {
         let (present, _) = self.position(0)?;
-        Some(self.deletions()?.has_since(&self.bucket, [data_version, present], key.as_bytes(), pop))
+        Some(self.deletions()?.has_since(
+            &self.bucket,
+            [data_version, present],
+            key.as_bytes(),
+            pop,
+            self.executor_term,
+        ))
     }
 
     pub(super) fn has_history(&self) -> bool {

@@ -5,7 +5,6 @@
 
 use super::Overlay;
 use super::limits::TaskView;
-use crate::executor::source::Source;
 use crate::machine::deletions::{DELETIONS_MAX, Deleted, RoundDeletions, TaskPosition};
 
 impl Overlay {
@@ -27,8 +26,10 @@ impl Overlay {
     pub(in crate::executor) fn note_deletions(&self, round: &mut RoundDeletions, has_effects: bool) {
         for &(key, position) in &self.deletions {
             let position = if has_effects { position } else { TaskPosition { writes: 0, ..position } };
-            if let Some(all) = self.source.as_ref().and_then(Source::deletions) {
-                round.note(all, key, position);
+            if let Some(source) = &self.source
+                && let Some(all) = source.deletions()
+            {
+                round.note(all, key, position, source.executor_term);
             }
         }
     }

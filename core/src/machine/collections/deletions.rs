@@ -12,8 +12,7 @@
 //! write that is being applied.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -25,7 +24,7 @@ use crate::mutation::ExtraMutation;
 use crate::name::BucketName;
 use crate::operation::typed::{Command, Reply, Write};
 use crate::sorted::SortedMap;
-use crate::types::{LogIndex, Version};
+use crate::types::{LogIndex, Term, Version};
 
 /// The length of each list of deletions.
 pub(crate) const DELETIONS_MAX: usize = 2_048;
@@ -142,40 +141,64 @@ pub(in crate::machine) struct KeyDeletions {
 struct Note {
     fingerprint: u64,
     boundary: Boundary,
-    /// Only the deletions of a round have this flag. See [`RoundDeletions`].
-    is_withdrawn: Option<Arc<AtomicBool>>,
+    /// Only the deletions of a round have one. See [`RoundDeletions`].
+    round: Option<Arc<RoundOutcome>>,
 }
 
 impl Note {
-    fn follows(&self, pop: TaskPosition) -> bool {
-        self.boundary.follows(pop) && !self.is_withdrawn.as_ref().is_some_and(|flag| flag.load(Ordering::Acquire))
+    fn follows(&self, pop: TaskPosition, executor_term: Option<Term>) -> bool {
+        let counts =
+            |round: &RoundOutcome| round.has_won.get().copied().unwrap_or(round.executor_term == executor_term);
+        self.boundary.follows(pop) && self.round.as_deref().is_none_or(counts)
     }
+}
+
+#[derive(Debug)]
+struct RoundOutcome {
+    /// Tells the executors of a bucket apart. A node can run a stand-in, which has no term, beside that of the leader.
+    executor_term: Option<Term>,
+    /// It is empty while the round is in flight.
+    has_won: OnceLock<bool>,
 }
 
 /// Ties the deletions of a round's tasks to the outcome of that round.
 ///
-/// A deletion counts as soon as it is noted, because later tasks run before the round is applied. Unless
-/// [`RoundDeletions::keep`] is called, dropping this value withdraws the deletions again.
+/// For the later tasks of the same executor, a deletion counts as soon as it is noted. They run before the round is
+/// applied, and fail with it. For other executors, it counts only after [`RoundDeletions::keep`]. Without that call,
+/// dropping this value withdraws the deletions.
 #[derive(Debug, Default)]
 pub(crate) struct RoundDeletions {
-    is_withdrawn: Option<Arc<AtomicBool>>,
+    outcome: Option<Arc<RoundOutcome>>,
 }
 
 impl RoundDeletions {
-    pub(crate) fn note(&mut self, all: &Deletions, key: DeletedKey, position: TaskPosition) {
-        let is_withdrawn = Arc::clone(self.is_withdrawn.get_or_insert_default());
-        all.lock().keys.note(key, Boundary::at(position), Some(is_withdrawn));
+    pub(crate) fn note(
+        &mut self,
+        all: &Deletions,
+        key: DeletedKey,
+        position: TaskPosition,
+        executor_term: Option<Term>,
+    ) {
+        let outcome =
+            self.outcome.get_or_insert_with(|| Arc::new(RoundOutcome { executor_term, has_won: OnceLock::new() }));
+        all.lock().keys.note(key, Boundary::at(position), Some(Arc::clone(outcome)));
     }
 
     /// Lets the deletions stand, because their round has succeeded.
     pub(crate) fn keep(mut self) {
-        self.is_withdrawn = None;
+        self.end(true);
+    }
+
+    fn end(&mut self, has_won: bool) {
+        if let Some(outcome) = self.outcome.take() {
+            outcome.has_won.get_or_init(|| has_won);
+        }
     }
 }
 
 impl Drop for RoundDeletions {
     fn drop(&mut self) {
-        self.is_withdrawn.iter().for_each(|flag| flag.store(true, Ordering::Release));
+        self.end(false);
     }
 }
 
@@ -195,9 +218,9 @@ fn push<T>(list: &mut VecDeque<T>, deletion: T) {
 }
 
 impl KeyDeletions {
-    fn note(&mut self, key: DeletedKey, boundary: Boundary, is_withdrawn: Option<Arc<AtomicBool>>) {
+    fn note(&mut self, key: DeletedKey, boundary: Boundary, round: Option<Arc<RoundOutcome>>) {
         let list = if key.was_missing { &mut self.of_missing_keys } else { &mut self.of_collections };
-        push(list, Note { fingerprint: key.fingerprint, boundary, is_withdrawn });
+        push(list, Note { fingerprint: key.fingerprint, boundary, round });
     }
 }
 
@@ -219,6 +242,7 @@ impl Deletions {
         [seen, present]: [Version; 2],
         key: &[u8],
         pop: TaskPosition,
+        executor_term: Option<Term>,
     ) -> bool {
         let lists = self.lock();
         if seen != present {
@@ -232,7 +256,7 @@ impl Deletions {
         }
         let wanted = [seen, present].map(|version| [Some(key), None].map(|key| fingerprint(version, key)));
         let mut all = lists.keys.of_collections.iter().chain(&lists.keys.of_missing_keys);
-        all.any(|note| wanted.as_flattened().contains(&note.fingerprint) && note.follows(pop))
+        all.any(|note| wanted.as_flattened().contains(&note.fingerprint) && note.follows(pop, executor_term))
             && !ExtraMutation::DeletionsNotNoted.is_on()
     }
 
@@ -329,13 +353,13 @@ mod tests {
         };
         note(Deleted::Collection(b"queue", Kind::List), 5);
         note(Deleted::MissingKey(b"first"), 6);
-        assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
+        assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4), None));
         for _ in 0..DELETIONS_MAX {
             note(Deleted::MissingKey(b"cached"), 7);
         }
-        assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4)));
-        assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"queue", at(4)));
-        assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"queue", at(6)));
-        assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(2); 2], b"queue", at(4)));
+        assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"first", at(4), None));
+        assert!(deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"queue", at(4), None));
+        assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(1); 2], b"queue", at(6), None));
+        assert!(!deletions.has_since(&BucketName::DEFAULT, [Version(2); 2], b"queue", at(4), None));
     }
 }

@@ -9,7 +9,7 @@ use crate::machine::rounds::links::Link;
 use crate::machine::rounds::receipts::Receipts;
 use crate::name::KeyRange;
 use crate::operation::{BatchOp, typed};
-use crate::types::Version;
+use crate::types::{Term, Version};
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 type Worker = StorageWorker<MemoryStore>;
@@ -29,9 +29,13 @@ fn pop(worker: &Worker, predecessor: u64) -> (Version, TaskPosition) {
     (catalog.bucket(&name(BUCKET)).unwrap().data_version(), position)
 }
 
-fn is_dropped(worker: &Worker, (seen, position): (Version, TaskPosition)) -> bool {
+fn is_dropped(worker: &Worker, pop: (Version, TaskPosition)) -> bool {
+    is_dropped_by(worker, pop, Some(Term(1)))
+}
+
+fn is_dropped_by(worker: &Worker, (seen, position): (Version, TaskPosition), executor_term: Option<Term>) -> bool {
     let deletions = worker.group(GROUP).unwrap().catalog().deletions;
-    deletions.has_since(&name(BUCKET), [seen, pop(worker, 0).0], b"queue", position)
+    deletions.has_since(&name(BUCKET), [seen, pop(worker, 0).0], b"queue", position, executor_term)
 }
 
 /// Applies a round that leaves the bucket as it was. It succeeds if the queue has this version.
@@ -119,20 +123,22 @@ fn the_deletion_in_the_first_round_after_a_restart_does_not_follow_the_pops_of_t
 }
 
 #[test]
-fn the_deletions_of_a_round_count_until_it_fails() {
+fn the_deletions_of_a_round_count_for_its_executor_until_it_fails_and_for_others_once_it_succeeds() {
     for succeeds in [false, true] {
         let worker = &with_bucket();
         let (data_version, position) = pop(worker, 0);
         let all = worker.group(GROUP).unwrap().catalog().deletions;
         let mut round = RoundDeletions::default();
-        round.note(&all, Deleted::MissingKey(b"queue").identify(data_version).unwrap(), position);
-        assert!(is_dropped(worker, (data_version, position)));
+        round.note(&all, Deleted::MissingKey(b"queue").identify(data_version).unwrap(), position, Some(Term(1)));
+        let verdicts =
+            || [Some(Term(1)), Some(Term(2)), None].map(|term| is_dropped_by(worker, (data_version, position), term));
+        assert_eq!(verdicts(), [true, false, false]);
         if succeeds {
             round.keep()
         } else {
             drop(round)
         }
-        assert_eq!(is_dropped(worker, (data_version, position)), succeeds);
+        assert_eq!(verdicts(), [succeeds; 3]);
     }
 }
 
