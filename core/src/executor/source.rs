@@ -34,7 +34,7 @@ pub(super) struct Source {
     view: Arc<StateView>,
     group: GroupId,
     pub bucket: BucketName,
-    /// The term in the name of the round's executor.
+    /// The term of the leader whose executor runs this round. A stand-in and a query have no term.
     pub executor_term: Option<Term>,
     moment: Moment,
     /// The reads of the current task.

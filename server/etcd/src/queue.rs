@@ -191,7 +191,8 @@ impl Place {
     }
 
     async fn enter(&self, keyspace: Keyspace<'_>, value: Bytes) -> Result<Entered, Error> {
-        let (key, lease) = (self.key.clone(), Some(self.lease));
+        let key = self.key.clone();
+        let lease = Some(self.lease);
         let (is_new, read) = (is_created_at(key.as_bytes(), Version(0)), TransactionOp::Query(self.own_key()));
         let put = TransactionOp::Set { key, value: Some(value.clone()), lease, with_previous: false };
         let enter = Transaction::new(vec![is_new], vec![put, read.clone()], vec![read]);
@@ -269,7 +270,8 @@ impl Waiter<'_> {
         let (keyspace, place) = (self.keyspace, self.place);
         loop {
             let entered = self.enter(value).await?;
-            let (own, is_new) = (&entered.own, entered.is_new);
+            let own = &entered.own;
+            let is_new = entered.is_new;
             // The key is gone if an earlier call of this client has given up, or the lease has ended.
             while let (header, Some(ahead)) = place.look_ahead(keyspace, own.created).await? {
                 let Some(ahead) = ahead else {

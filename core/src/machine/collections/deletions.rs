@@ -141,7 +141,7 @@ pub(in crate::machine) struct KeyDeletions {
 struct Note {
     fingerprint: u64,
     boundary: Boundary,
-    /// Only the deletions of a round have one. See [`RoundDeletions`].
+    /// The round whose task made this deletion. A deletion that was noted while its entry was applied has no round.
     round: Option<Arc<RoundOutcome>>,
 }
 
@@ -153,19 +153,20 @@ impl Note {
     }
 }
 
+/// Tells the notes of a round who ran that round, and how it ended.
 #[derive(Debug)]
 struct RoundOutcome {
-    /// Tells the executors of a bucket apart. A node can run a stand-in, which has no term, beside that of the leader.
+    /// Tells the executors of a bucket apart. A node can run a stand-in, which has no term, beside the leader's executor.
     executor_term: Option<Term>,
-    /// It is empty while the round is in flight.
+    /// Whether the round has succeeded. The cell is empty while the round is in flight.
     has_won: OnceLock<bool>,
 }
 
 /// Ties the deletions of a round's tasks to the outcome of that round.
 ///
-/// For the later tasks of the same executor, a deletion counts as soon as it is noted. They run before the round is
-/// applied, and fail with it. For other executors, it counts only after [`RoundDeletions::keep`]. Without that call,
-/// dropping this value withdraws the deletions.
+/// For the later tasks of the same executor, a deletion counts as soon as it is noted. Those tasks run before the round
+/// is applied, and fail if the round fails. For the tasks of other executors, a deletion counts only after
+/// [`RoundDeletions::keep`]. Without that call, dropping this value withdraws the deletions.
 #[derive(Debug, Default)]
 pub(crate) struct RoundDeletions {
     outcome: Option<Arc<RoundOutcome>>,

@@ -53,7 +53,8 @@ impl Connection {
 
     /// Waits until the node has so many watches. Each call that waits in a queue has one.
     async fn wait_for_watches(&self, count: usize) {
-        let (line, deadline) = (format!("\ndrey_watch_open {count}\n"), Instant::now() + TIMEOUT);
+        let line = format!("\ndrey_watch_open {count}\n");
+        let deadline = Instant::now() + TIMEOUT;
         while !self.target.fetch("GET /metrics").contains(&line) {
             assert!(Instant::now() < deadline, "the node never has {count} watches");
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -135,7 +136,8 @@ fn a_paused_stream_does_not_keep_its_request() {
     ] {
         let ((), cost) = node.measure(name, || {
             run(async {
-                let (connection, mut responses) = (Connection::to(&target).await, Vec::new());
+                let connection = Connection::to(&target).await;
+                let mut responses = Vec::new();
                 for _ in 0..CALLS {
                     let response = connection.open(path, &message).await.await.unwrap();
                     assert_eq!(response.headers().get("grpc-message"), None);
