@@ -155,7 +155,10 @@ fn the_keys_of_a_large_bucket_are_counted() {
 
 #[test]
 fn a_transaction_counts_the_bits_that_it_sets_and_not_their_chunks() {
-    let (_cluster, mut client) = single();
+    // On a busy machine, this script takes longer than it may by default.
+    let cluster = Cluster::start_single_with(&["--max-script-time", "1m"]);
+    drey(&cluster, "ls").done();
+    let mut client = connect(&cluster, 0);
     let script = "for i = 1, 3500 do redis.call('SETBIT', 'filter', i * 104729 % 958506, 1) end";
     run_all(&mut client, &[&format!("EVAL \"{script}\" 0")]);
     assert_eq!(client.request("BITCOUNT filter"), ":3500");
