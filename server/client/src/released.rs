@@ -51,10 +51,13 @@ pub enum Cause {
     Silent,
     /// The connection closed, for a reason that this attempt has not learned.
     ClosedBeforeSending,
+    /// The node's host has accepted the connection, but the node is starting, busy or frozen.
+    SlowHandshake,
 }
 
 pub(crate) const SILENT: &str = "did not tell its cluster in time";
 pub(crate) const CLOSED_BEFORE_SENDING: &str = "closed before the request was sent";
+pub(crate) const SLOW_HANDSHAKE: &str = "it did not complete the TLS handshake in time";
 
 /// The causes that have a name of their own in the table of errors.
 pub(crate) const NAMED_CAUSES: [(&str, Code, Cause); 3] = [
@@ -82,6 +85,7 @@ const OF_CONNECTIONS: &[(&str, Cause)] = &[
     ("unknown service drey.", Cause::OtherProgram),
     (SILENT, Cause::Silent),
     (CLOSED_BEFORE_SENDING, Cause::ClosedBeforeSending),
+    (SLOW_HANDSHAKE, Cause::SlowHandshake),
     ("serves clients only under TLS", Cause::NeedsTls),
     ("without a cluster secret", Cause::HasNoSecret),
     ("cluster secret", Cause::NeedsSecret),

@@ -1,7 +1,7 @@
 //! Connections to nodes, with TLS if the client has credentials.
 
+use crate::released::SLOW_HANDSHAKE;
 use crate::same_cluster::Check;
-use crate::transport::CONNECT_TIMEOUT;
 use drey_tls::{Credentials, is_without_tls};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
@@ -9,12 +9,20 @@ use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::either::Either;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::ServiceExt;
+
+/// The time limit for opening a connection, and again for its TLS handshake.
+///
+/// The connector applies it, and not tonic. The error of tonic's `connect_timeout` is no `ConnectError`, so it would
+/// not tell that nothing was sent.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Opens connections to nodes.
 #[derive(Debug, Clone, Default)]
@@ -58,7 +66,8 @@ async fn connect(
     // Other servers, such as etcd, assume HTTP/1.1 without this offer.
     Arc::make_mut(&mut config).alpn_protocols = vec![b"h2".to_vec()];
     let stream = dial(&uri).await?;
-    match TlsConnector::from(config).connect(name, stream).await {
+    let handshake = timeout(CONNECT_TIMEOUT, TlsConnector::from(config).connect(name, stream));
+    match handshake.await.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, SLOW_HANDSHAKE))? {
         Ok(stream) => Ok(Either::Left(stream)),
         Err(error) if insecure && is_without_tls(&error) => Ok(Either::Right(dial(&uri).await?)),
         Err(error) => Err(io::Error::new(error.kind(), credentials.explain_handshake(&error))),
@@ -162,5 +171,7 @@ async fn dial(uri: &Uri) -> io::Result<TcpStream> {
     let mut connector = HttpConnector::new();
     connector.set_nodelay(true);
     connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
-    connector.oneshot(uri.clone()).await.map(TokioIo::into_inner).map_err(io::Error::other)
+    // The limit of `HttpConnector` does not cover the lookup of the host.
+    let connected = timeout(CONNECT_TIMEOUT, connector.oneshot(uri.clone())).await?;
+    connected.map(TokioIo::into_inner).map_err(io::Error::other)
 }

@@ -16,9 +16,6 @@ use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Status, TimeoutExpired};
 
-/// The time limit for opening a connection.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// The interval of keep-alive pings on a connection with calls in progress, and the time limit for
 /// their replies.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -102,7 +99,6 @@ pub(crate) fn endpoint(address: &str) -> Result<Endpoint, Error> {
         return Err(bad("the port is missing"));
     }
     Ok(endpoint
-        .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .http2_keep_alive_interval(KEEP_ALIVE_INTERVAL)

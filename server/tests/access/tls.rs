@@ -126,6 +126,28 @@ fn each_invalid_certificate_has_its_own_error() {
 }
 
 #[test]
+fn a_write_waits_for_a_node_that_is_slow_to_complete_the_handshake() {
+    run(async {
+        let authority = CertificateAuthority::open();
+        authority.issue_node("node", "127.0.0.1", 1);
+        authority.issue_client("app");
+        let cluster = Cluster::start_single_with(&words(&authority.options("node")));
+        // The kernel accepts connections for a frozen node, as it does for one that is still starting.
+        cluster.freeze(0);
+        // Without a session, the client repeats a write only if it knows that it has not sent it.
+        let policy = RetryPolicy { unreachable_rounds_max: Some(1), ..RetryPolicy::default() };
+        let builder = Client::builder(cluster.addresses()).timeout(TIMEOUT).retry_policy(policy).sessions(false);
+        let bucket = builder.tls(authority.files(Some("app"))).unwrap().connect().unwrap().bucket("default");
+        let thaw = async {
+            tokio::time::sleep(Duration::from_millis(2_500)).await;
+            cluster.thaw(0);
+        };
+        let (sum, ()) = tokio::join!(bucket.increment("sum", 1), thaw);
+        assert_eq!(sum.unwrap(), 1);
+    });
+}
+
+#[test]
 fn members_authenticate_each_other_with_node_certificates() {
     run(async {
         let authority = CertificateAuthority::open();

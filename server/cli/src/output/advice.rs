@@ -35,6 +35,7 @@ pub(crate) fn for_cause(cause: Cause) -> Option<&'static str> {
         | Cause::NeedsSteps
         | Cause::NameTaken
         | Cause::Silent
-        | Cause::ClosedBeforeSending => return None,
+        | Cause::ClosedBeforeSending
+        | Cause::SlowHandshake => return None,
     })
 }

@@ -212,6 +212,10 @@ impl Attempts<'_> {
         if outcome == Outcome::NotSent && target.passed_check.as_ref().is_some_and(|check| check.is_useless()) {
             return Ok(());
         }
+        if Cause::of(&error) == Some(Cause::SlowHandshake) {
+            // The address is right, so the call waits for the node as long as it would without TLS.
+            self.call.reached_any = true;
+        }
         let error = self.explain(&target, outcome, error);
         if let Verdict::Fail(code) = self.report(outcome) {
             // Look for a new leader before the next call.

@@ -94,7 +94,7 @@ pub struct Call {
     /// tried.
     pub(super) tried: u64,
     /// Whether any endpoint accepted a connection in this round.
-    pub(super) reached_any: bool,
+    pub(crate) reached_any: bool,
     pub(super) rounds_unreachable: u32,
     /// The endpoint of the current attempt.
     pub(super) endpoint: Option<EndpointId>,
