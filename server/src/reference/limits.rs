@@ -208,7 +208,7 @@ const SCRIPTS: &[Row] = &[
         "the run time of a script",
         Setting(&Words("5 s"), "`--max-script-time`"),
         "A transaction may run for 8 s. The setting changes both limits. A transaction has another 5 s for its commands \
-         about the connection or the server, such as `INFO`.",
+         about the connection or the server, such as `INFO`, whatever the setting is.",
     ),
     (
         "the source of a script or a library",
