@@ -20,7 +20,7 @@ use tower::ServiceExt;
 
 /// The time limit for opening a connection, and again for its TLS handshake.
 ///
-/// The connector applies it, and not tonic. The error of tonic's `connect_timeout` is no `ConnectError`, so it would
+/// The connector, not tonic, applies it. The error of tonic's `connect_timeout` is no `ConnectError`, so it would
 /// not tell that nothing was sent.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 

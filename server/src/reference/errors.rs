@@ -115,7 +115,7 @@ fn describe(code: Code) -> (&'static str, Option<Error>) {
         Code::DataLoss => ("A file is damaged; the message names it", Some(Error::DataLoss(text()))),
         Code::Unimplemented => ("The server does not know the call", None),
         Code::Internal => ("The server has a bug", None),
-        Code::Unreachable => ("No node accepted a connection; nothing was sent", None),
+        Code::Unreachable => ("No connection to a node could be opened; nothing was sent", None),
         Code::Unavailable => ("The node stopped before it answered; a write may have been applied", None),
     }
 }

@@ -28,6 +28,7 @@ pub(crate) fn for_cause(cause: Cause) -> Option<&'static str> {
         Cause::OtherProgram => "--server HOST:PORT, with the address of a node of drey",
         Cause::ConnectionRefused => "drey start, or --server HOST:PORT with the address of a running node",
         Cause::UnknownHost => "--server HOST:PORT, with a host that this machine can resolve",
+        Cause::SlowHandshake => "the same command later, or with another member: this node is starting, busy or frozen",
         Cause::FutureVersion
         | Cause::NoHistory
         | Cause::ReplyLost
@@ -35,7 +36,6 @@ pub(crate) fn for_cause(cause: Cause) -> Option<&'static str> {
         | Cause::NeedsSteps
         | Cause::NameTaken
         | Cause::Silent
-        | Cause::ClosedBeforeSending
-        | Cause::SlowHandshake => return None,
+        | Cause::ClosedBeforeSending => return None,
     })
 }

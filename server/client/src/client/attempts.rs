@@ -213,7 +213,7 @@ impl Attempts<'_> {
             return Ok(());
         }
         if Cause::of(&error) == Some(Cause::SlowHandshake) {
-            // The address is right, so the call waits for the node as long as it would without TLS.
+            // A node that is starting or busy may answer soon, so the call tries again until its deadline.
             self.call.reached_any = true;
         }
         let error = self.explain(&target, outcome, error);
