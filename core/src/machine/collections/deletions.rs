@@ -153,7 +153,7 @@ impl Note {
     }
 }
 
-/// Tells the notes of a round who ran that round, and how it ended.
+/// The executor and the result of a round. All notes of the round share this value.
 #[derive(Debug)]
 struct RoundOutcome {
     /// Tells the executors of a bucket apart. A node can run a stand-in, which has no term, beside the leader's executor.
