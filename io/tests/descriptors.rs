@@ -105,9 +105,11 @@ fn executors_that_end_close_what_they_opened() {
         live();
         let before = descriptors().len();
         (0..STARTS).for_each(|_| live());
-        let after = descriptors().len();
-        // glommio never closes the eventfd of an executor, so one descriptor remains for each. An
-        // executor opens more than five, and this test as many.
-        assert!(after <= before + STARTS, "{before} descriptors before, {after} after");
+        // The blocking thread of glommio closes the last descriptor of its executor a moment later.
+        let deadline = Instant::now() + PATIENCE;
+        while descriptors().len() > before {
+            assert!(Instant::now() < deadline, "{before} descriptors before, {:?} after", descriptors());
+            thread::yield_now();
+        }
     });
 }

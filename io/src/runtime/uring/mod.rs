@@ -5,17 +5,16 @@
 //! times for each sleep, and can sleep although tasks are runnable. The [`reactor`] here is a task
 //! that is always runnable, and enters the kernel once. [`wakers`] tell it whether it may sleep.
 //!
-//! The other faults of glommio 0.9.0, and how they are avoided:
+//! The other faults of glommio, and how they are avoided:
 //!
 //! - **Each executor pins 30 MiB** by default ([`IO_MEMORY`] reduces this).
 //! - **A spawned task runs at once**, inside the task that spawns it, which costs one `send` for
 //!   each HTTP/2 request. [`queue`] makes it wait for its turn.
 //! - **An executor that ends leaks its waiting tasks**, with their sockets and files.
-//!   [`super::task`] keeps a list of them, and drops them first. The eventfd of an ended executor
-//!   and about a kilobyte are still leaked, because every task has a reference to them that is
-//!   never released.
-//! - **It panics** where io_uring is unavailable ([`probe()`] checks this first), and if a blocking
-//!   call outlives its executor ([`super::blocking`] has its own thread).
+//!   [`super::task`] keeps a list of them, and drops them first.
+//! - **It remembers a failure of io_uring** for the whole process, and does not name the cause
+//!   ([`probe()`] checks this first).
+//! - **It panics** if a blocking call outlives its executor ([`super::blocking`] has its own thread).
 //! - **Its files take more CPU time than a thread**, and have faults of their own: see
 //!   [`super::AlignedFile`].
 

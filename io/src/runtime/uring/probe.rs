@@ -1,5 +1,5 @@
 //! Checks whether io_uring is available, before the first executor starts. Without it, glommio
-//! would panic or exit, and not say which of the usual causes it was. Here, each cause is an error
+//! would fail, and not say which of the usual causes it was. Here, each cause is an error
 //! that says what to do.
 #![allow(unsafe_code)]
 
