@@ -4,6 +4,7 @@ mod admin;
 mod announcement;
 mod early_clients;
 mod fence;
+mod name_lookup;
 mod parent;
 mod ports;
 mod recover;
@@ -102,6 +103,9 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
     let mut repairs = 0;
     let mut full_disk_pause = Duration::ZERO;
     loop {
+        if !name_lookup::await_address(&args.listen, &stopper) {
+            return Exit::Success;
+        }
         config.set_live(reloader.live_settings());
         let ended = run_node(config.clone(), args, admin_token.as_deref(), &stopper, reloader);
         stopper.clear_node();

@@ -341,3 +341,14 @@ fn a_node_that_has_replied_to_a_client_shuts_down_gracefully() {
     assert!(cluster.metrics(0).starts_with("HTTP/1.1 200"));
     cluster.stop(0);
 }
+
+#[test]
+fn a_node_waits_for_its_name_until_it_is_stopped() {
+    let directory = tempfile::tempdir().expect("a directory");
+    // The lookup of such a long label fails without a query to any server.
+    let line = format!("start --listen {}:9000 --data-dir {}", "n".repeat(70), directory.path().display());
+    let mut node = Running::spawn(&line);
+    let mut log = BufReader::new(node.process.stderr.take().expect("a pipe"));
+    assert!(log.by_ref().lines().any(|line| line.expect("text").contains("starts once it has one")));
+    assert_eq!(node.stop(), Some(0));
+}
