@@ -1,14 +1,16 @@
 //! Creates files and directories that only their owner can use, whatever the umask of the process.
-//! A file that is replaced keeps its permissions, and a link to it stays a link.
+//! A file that is replaced keeps the permissions of its owner and its group, and a link to it stays a link.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, Permissions};
 use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 const FILE_MODE: u32 = 0o600;
 const DIRECTORY_MODE: u32 = 0o700;
 const GROUP_BITS: u32 = 0o070;
+const OTHERS_BITS: u32 = 0o007;
 /// The most links that lead to a file, as on Linux.
 const LINKS_MAX: usize = 40;
 
@@ -83,12 +85,12 @@ pub fn follow_links(path: &Path) -> io::Result<PathBuf> {
 }
 
 /// Gives `draft` the owner, the group and the mode of the file that it is to replace, if there is
-/// one. Whatever the system refuses, nobody gains access.
+/// one. Other users get no access. Whatever the system refuses, nobody gains any.
 pub fn keep_permissions(draft: &File, replaced: &Path) {
     let Ok(former) = fs::metadata(replaced) else { return };
     let Ok(own) = draft.metadata() else { return };
     let has_group = own.gid() == former.gid() || fchown(draft, None, Some(former.gid())).is_ok();
-    let mode = former.mode() & 0o777 & if has_group { !0 } else { !GROUP_BITS };
+    let mode = former.mode() & 0o777 & !OTHERS_BITS & if has_group { !0 } else { !GROUP_BITS };
     if own.mode() & 0o777 != mode {
         // Some file systems have no modes.
         let _ = draft.set_permissions(Permissions::from_mode(mode));
@@ -96,6 +98,19 @@ pub fn keep_permissions(draft: &File, replaced: &Path) {
     if own.uid() != former.uid() {
         // Only root can give a file away.
         let _ = fchown(draft, Some(former.uid()), None);
+    }
+}
+
+/// Makes an existing file private if users outside its group have access to it. Such a mode comes from a umask, as
+/// when a shell creates the file, so the rights of the group were not chosen either. Pipes and devices keep theirs.
+pub fn make_private(file: impl AsFd) {
+    let Ok(file) = file.as_fd().try_clone_to_owned().map(File::from) else { return };
+    if let Ok(metadata) = file.metadata()
+        && metadata.is_file()
+        && metadata.mode() & OTHERS_BITS != 0
+    {
+        // Only the owner may change a mode, and some file systems have none.
+        let _ = file.set_permissions(Permissions::from_mode(metadata.mode() & DIRECTORY_MODE));
     }
 }
 

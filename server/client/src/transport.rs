@@ -89,6 +89,11 @@ pub fn channel(address: &str, credentials: Option<crate::Credentials>) -> Result
 
 /// Parses the address of a node: `host:port`, optionally with `http://` in front.
 pub(crate) fn endpoint(address: &str) -> Result<Endpoint, Error> {
+    if let Some((_, host)) = address.rsplit_once('@') {
+        // The message must not repeat a password.
+        let why = format!("invalid address `…@{host}`: use host:port without a login, and pass a token separately");
+        return Err(Error::new(Code::InvalidArgument, why));
+    }
     let bad = |why: &str| Error::new(Code::InvalidArgument, format!("invalid address `{address}`: {why}"));
     let authority = address.strip_prefix("http://").unwrap_or(address);
     if authority.contains("://") {

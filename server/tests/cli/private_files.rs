@@ -85,3 +85,35 @@ async fn an_embedded_node_keeps_its_files_private() {
         assert_eq!(open, [] as [PathBuf; 0], "{engine}");
     }
 }
+
+#[test]
+fn a_file_with_a_secret_or_with_data_is_private_whoever_has_created_it() {
+    let cluster = Cluster::start_single();
+    let directory = tempfile::tempdir().unwrap();
+    for line in [
+        "set k v",
+        "secret > secret",
+        "export - > piped.jsonl",
+        "backup save - > piped.drey",
+        "export replaced.jsonl 3> replaced.jsonl",
+        "token create root --admin > root",
+        "--token-file root token rotate root > rotated",
+        "--token-file root tenant create shop --max-bytes 1MiB > shop",
+    ] {
+        run(&cluster, directory.path(), line);
+    }
+    for name in ["secret", "piped.jsonl", "piped.drey", "root", "rotated", "shop"] {
+        assert_eq!(mode(&directory.path().join(name)), 0o600, "{name}");
+    }
+    assert_eq!(mode(&directory.path().join("replaced.jsonl")), 0o660);
+}
+
+#[test]
+fn a_password_in_an_address_is_neither_shown_nor_saved() {
+    let home = crate::support::command_line::Home::new();
+    for line in ["context save prod", "get k"] {
+        let refused = home.drey(&format!("--server app:hunter2@127.0.0.1:1 {line}"));
+        assert!(refused.code == Some(2) && !refused.err.contains("hunter2"), "{line}: {refused:?}");
+    }
+    assert!(!home.drey("context ls").text().contains("hunter2"));
+}

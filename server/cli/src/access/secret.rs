@@ -52,6 +52,7 @@ pub fn secret(common: &CommonArgs) -> Exit {
         .map_err(|error| Failure::local("cannot generate a secret", &std::io::Error::other(error)))
         .and_then(|secret| {
             let mut output = Output::stdout(common.output);
+            output.make_private();
             output.line(secret.reveal())?;
             Ok(output.finish()?)
         });

@@ -168,6 +168,7 @@ impl Settings {
 
 /// The text is a file that a shell can read with `source`.
 fn print(context: &mut Context, tenant: &Tenant<'_>) -> Result<(), Failure> {
+    context.output.make_private();
     if context.output.is_json_explicit() {
         return Ok(context.output.json(tenant)?);
     }

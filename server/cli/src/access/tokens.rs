@@ -205,6 +205,9 @@ pub(super) fn print_new(
     token: Option<&str>,
     otherwise: &str,
 ) -> Result<(), Failure> {
+    if token.is_some() {
+        context.output.make_private();
+    }
     if context.output.is_json_explicit() {
         return Ok(context.output.json(&Created { name, token })?);
     }

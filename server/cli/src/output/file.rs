@@ -37,6 +37,7 @@ impl OutputFile {
     /// Begins a file. `-` means stdout.
     pub(crate) fn create(path: &Path) -> io::Result<OutputFile> {
         if path.as_os_str() == "-" {
+            private_files::make_private(io::stdout());
             return Ok(OutputFile { file: File::from(io::stdout().as_fd().try_clone_to_owned()?), draft: None });
         }
         // A device or a pipe must not be replaced by a file.
@@ -135,6 +136,7 @@ fn open_at(path: &Path, bytes: u64) -> io::Result<File> {
     if file.metadata()?.len() < bytes {
         return Err(io::Error::other(format!("{} is shorter than when it was interrupted", path.display())));
     }
+    private_files::make_private(&file);
     file.set_len(bytes)?;
     file.seek(SeekFrom::Start(bytes))?;
     Ok(file)

@@ -11,7 +11,6 @@ pub(crate) mod spinner;
 
 use std::ffi::OsString;
 use std::io::{self, IsTerminal, StdoutLock, Write};
-use std::os::unix::ffi::OsStrExt;
 
 use clap::ValueEnum;
 use comfy_table::{CellAlignment, Table, presets};
@@ -60,6 +59,11 @@ impl Output {
 
     pub(crate) fn is_terminal(&self) -> bool {
         self.terminal
+    }
+
+    /// Prepares for printing a secret: if stdout is a file, other users lose their access to it.
+    pub(crate) fn make_private(&self) {
+        drey_io::private_files::make_private(io::stdout());
     }
 
     /// Returns the number of columns of the terminal, if there is one that knows it.
@@ -168,7 +172,11 @@ pub(crate) fn without_login(word: &str) -> String {
 
 /// Quotes a command line, for a suggestion. The first word is the program.
 pub(crate) fn shell_line(words: &[OsString]) -> String {
-    let words = words.iter().skip(1).map(|word| quoted(word.as_bytes()).unwrap_or_else(|| "VALUE".to_owned()));
+    let shown = |word: &OsString| {
+        let text = word.to_str().map(without_login);
+        text.and_then(|text| quoted(text.as_bytes())).unwrap_or_else(|| "VALUE".to_owned())
+    };
+    let words = words.iter().skip(1).map(shown);
     std::iter::once("drey".to_owned()).chain(words).collect::<Vec<_>>().join(" ")
 }
 

@@ -1,17 +1,15 @@
 //! The line editor of the shell, with a history, completion, and hints for the arguments.
 
 use std::io;
-use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use drey_client::{Client, ReadMode, Scan};
-use drey_io::private_files;
 use nu_ansi_term::{Color, Style};
 use reedline::{
-    ColumnarMenu, Completer, CompletionResult, DefaultPrompt, DefaultPromptSegment, Emacs, FileBackedHistory, Hinter,
-    History, KeyCode, KeyModifiers, MenuBuilder, Reedline, ReedlineEvent, ReedlineMenu, Signal, Span, Suggestion,
-    ValidationResult, Validator, default_emacs_keybindings,
+    ColumnarMenu, Completer, CompletionResult, DefaultPrompt, DefaultPromptSegment, Emacs, Hinter, History, KeyCode,
+    KeyModifiers, MenuBuilder, Reedline, ReedlineEvent, ReedlineMenu, Signal, Span, Suggestion, ValidationResult,
+    Validator, default_emacs_keybindings,
 };
 use tokio::runtime::Runtime;
 
@@ -19,9 +17,6 @@ use super::commands::Commands;
 use super::open_quote;
 use crate::output::{printable, shell_word};
 use crate::{CommonArgs, Failure};
-
-/// The most lines of the history.
-const HISTORY_LINES_MAX: usize = 10_000;
 
 /// The most buckets or keys that completion suggests, and the timeout to load them.
 const SUGGESTIONS_MAX: usize = 50;
@@ -53,9 +48,9 @@ impl Editor {
             .with_edit_mode(Box::new(Emacs::new(keys)))
             .with_hinter(Box::new(Hints { commands: commands.clone() }))
             .with_validator(Box::new(Quotes))
-            // A line that starts with a space is not saved, for example one with a password.
+            // A line that starts with a space is not saved.
             .with_history_exclusion_prefix(Some(" ".to_owned()));
-        if let Some(history) = history() {
+        if let Some(history) = super::history::open() {
             reedline = reedline.with_history(history);
         }
         Ok(Editor { reedline, bucket })
@@ -76,17 +71,6 @@ impl Editor {
             Err(error) => Err(Failure::local("cannot read from the terminal", &io::Error::other(error.to_string()))),
         }
     }
-}
-
-/// Opens the history file, which only its user can read. Without a home directory, there is no
-/// history.
-fn history() -> Option<Box<dyn History>> {
-    let state = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
-    let directory = state.or_else(|| Some(std::env::home_dir()?.join(".local/state")))?.join("drey");
-    private_files::create_dir_all(&directory).ok()?;
-    let file = directory.join("history");
-    private_files::options().create(true).append(true).open(&file).ok()?;
-    Some(Box::new(FileBackedHistory::with_file(HISTORY_LINES_MAX, file).ok()?))
 }
 
 /// Returns whether a quote is not closed yet, so that the command continues in the next line.

@@ -9,6 +9,8 @@ mod editor;
 #[cfg(not(feature = "terminal-ui"))]
 #[path = "plain_editor.rs"]
 mod editor;
+#[cfg(feature = "terminal-ui")]
+mod history;
 mod own;
 mod show;
 
@@ -35,7 +37,7 @@ Examples:
   echo 'GET a' | drey shell         Run the commands of a pipe, one per line
 
 Where names collide, the Redis command wins, unless the line begins with `drey`.
-The shell keeps a history, but no line that begins with a space.";
+The shell keeps a history, but no line that has a password or begins with a space.";
 
 /// Runs the shell until its input ends.
 pub fn shell(common: &CommonArgs) -> Exit {

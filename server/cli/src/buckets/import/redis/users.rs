@@ -29,7 +29,7 @@ pub(in crate::buckets::import) fn read(args: &SourceArgs, url: &RedisUrl) -> Res
 
 /// Reads a file such as `users.acl`. The lines of a `redis.conf` that begin with `user` have the same form.
 pub(in crate::buckets::import) fn read_file(args: &SourceArgs, path: &Path) -> Result<Found, Failure> {
-    let what = format!("cannot read the users in {}", path.display());
+    let what = format!("cannot read the users in {}", crate::output::without_login(&path.to_string_lossy()));
     let failed = |why: &str| Failure::usage(&what, why, "an ACL file of Redis, or a redis:// or etcd:// address");
     let path = if path.as_os_str() == "-" { Path::new("/dev/stdin") } else { path };
     let text = drey_text::read_file(path, FILE_BYTES_MAX).map_err(|error| failed(&error.to_string()))?;
