@@ -35,7 +35,7 @@ BAD_VALUES = [
     ("backup.to=/tmp", "/backup/to"),
     ("backup.to=/backup", "needs backup.existingClaim"),
     ("tls.clientCertificates=true", "needs tls.existingSecret"),
-    ("redis.sentinel.port=9001", "must differ"),
+    ("redis.sentinel.port=9001,metrics.port=9001", "must differ"),
     ("settings.join=a:1", "settings.join is not allowed"),
     ("settings.log-levle=debug", "settings.log-levle is not a setting"),
     ("replicas=0", "/replicas"),

@@ -16,6 +16,7 @@ VALUES = {
     "image": {"repository": "drey", "tag": "ignored", "digest": DIGEST},
     "service": {"ipFamilies": ["IPv6"]},
     "redis": {"sentinel": {"port": 26379}},
+    "metrics": {"port": 9001},
     "backup": {"to": "none"},
     "commonLabels": {"team": "store", "app.kubernetes.io/name": "ignored"},
     "commonAnnotations": {"owner": "store"},

@@ -118,8 +118,9 @@ backup:
       limits: {memory: 1Gi}
 
 metrics:
-  # Serves /metrics without TLS and without a token. 0: no such port.
-  port: 9001
+  # This port serves /metrics without TLS and without a token, to every pod that can reach it. It is
+  # closed unless you set it, or enable the PodMonitor, which uses 9001.
+  # port: 9001
   # These two need the Prometheus Operator, which selects them by their labels.
   podMonitor: {enabled: false, interval: 15s, labels: {}}
   prometheusRule: {enabled: false, labels: {}}

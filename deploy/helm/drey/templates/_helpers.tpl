@@ -73,6 +73,12 @@ annotations: {{ toJson . }}
 {{ .Values.adminToken.existingSecret | default (printf "%s-admin" (include "drey.name" .)) }}
 {{- end }}
 
+{{/* The port for metrics, or nothing if it is closed. */}}
+{{- define "drey.metricsPort" -}}
+{{- if hasKey .Values.metrics "port" }}{{ with .Values.metrics.port }}{{ . }}{{ end }}
+{{- else if .Values.metrics.podMonitor.enabled }}9001{{ end }}
+{{- end }}
+
 {{/* The ports for clients, as a map from name to number. */}}
 {{- define "drey.clientPorts" -}}
 drey: 9000

@@ -13,7 +13,7 @@
 {{- if and (eq .Values.backup.to "/backup") (not .Values.backup.existingClaim) }}
 {{- fail "backup.to=/backup needs backup.existingClaim, a volume that all nodes share" }}
 {{- end }}
-{{- if and .Values.metrics.podMonitor.enabled (not .Values.metrics.port) }}
+{{- if and .Values.metrics.podMonitor.enabled (not (include "drey.metricsPort" .)) }}
 {{- fail "metrics.podMonitor needs metrics.port" }}
 {{- end }}
 {{- with .Values.service }}
@@ -41,7 +41,7 @@
 {{- end }}
 {{- end }}
 
-{{- $ports := compact (list 9000 (int .Values.metrics.port) (int .Values.redis.sentinel.port) (int .Values.redis.cluster.port)) }}
+{{- $ports := compact (list 9000 (int (include "drey.metricsPort" .)) (int .Values.redis.sentinel.port) (int .Values.redis.cluster.port)) }}
 {{- if ne (len $ports) (len (uniq $ports)) }}
 {{- fail "metrics.port, redis.sentinel.port and redis.cluster.port must differ from each other, and from 9000" }}
 {{- end }}

@@ -21,7 +21,7 @@ spec:
         {{- range include "drey.clientPorts" . | fromYaml }}
         - port: {{ . }}
         {{- end }}
-    {{- with .Values.metrics.port }}
+    {{- with include "drey.metricsPort" . }}
     - from: {{ $policy.monitors | default $namespace | toJson }}
       ports: [{port: {{ . }}}]
     {{- end }}

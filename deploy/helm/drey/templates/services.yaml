@@ -29,7 +29,7 @@ spec:
     {{- range $port, $number := include "drey.clientPorts" . | fromYaml }}
     - {name: {{ $port }}, port: {{ $number }}}
     {{- end }}
-    {{- with .Values.metrics.port }}
+    {{- with include "drey.metricsPort" . }}
     - {name: metrics, port: {{ . }}}
     {{- end }}
 {{- with (.Values.region).podServices }}

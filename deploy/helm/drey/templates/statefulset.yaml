@@ -10,7 +10,7 @@
   "replace-lost" true
   "cluster-secret-file" "/run/secrets/drey/cluster/secret"
   "admin-token-file" "/run/secrets/drey/admin/token"
-  "metrics-port" .Values.metrics.port
+  "metrics-port" (include "drey.metricsPort" .)
   "redis-advertise" $redis.advertise
   "sentinel-names" (join "," $redis.sentinel.names)
   "sentinel-port" $redis.sentinel.port
@@ -98,7 +98,7 @@ spec:
             {{- range $port, $number := include "drey.clientPorts" . | fromYaml }}
             - {name: {{ $port }}, containerPort: {{ $number }}}
             {{- end }}
-            {{- with .Values.metrics.port }}
+            {{- with include "drey.metricsPort" . }}
             - {name: metrics, containerPort: {{ . }}}
             {{- end }}
           {{- $live := dict "path" "/livez" "port" "drey" }}
