@@ -1,7 +1,8 @@
 # Three nodes that find each other by name, on one machine. At the top of the repository:
 #
 #   docker build -t drey -f deploy/Dockerfile .
-#   docker run --rm drey secret > deploy/cluster.secret
+#   mkdir -m 700 deploy/secrets
+#   (umask 022; docker run --rm drey secret > deploy/secrets/cluster.secret)
 #   docker compose -f deploy/compose.yaml up -d
 #   docker compose -f deploy/compose.yaml exec n1 drey cluster
 #
@@ -18,8 +19,8 @@ x-node: &node
 x-settings: &settings
   DREY_INITIAL_MEMBERS: n1=n1:9000,n2=n2:9000,n3=n3:9000
   DREY_CLUSTER_SECRET_FILE: /run/secrets/cluster
-  # Only programs on this machine reach the ports. Elsewhere, leave this out and use tokens.
-  DREY_ALLOW_ANONYMOUS: "true"
+  # Only programs on this machine reach the ports, so they need no token until the cluster has one.
+  DREY_ANONYMOUS_UNTIL_TOKEN: "true"
 
 services:
   n1:
@@ -40,6 +41,7 @@ services:
 
 secrets:
   cluster:
-    file: cluster.secret
+    # The image's user must be able to read the file. Its directory keeps the other users of this machine out.
+    file: secrets/cluster.secret
 
 volumes: {n1: , n2: , n3: }

@@ -1,6 +1,6 @@
 # Three nodes on Kubernetes. Insert your image, create the cluster secret, and apply this file:
 #
-#   kubectl create secret generic drey-cluster --from-literal=secret="$(drey secret)"
+#   drey secret | kubectl create secret generic drey-cluster --from-file=secret=/dev/stdin
 #   kubectl apply -f deploy/kubernetes.yaml
 #   kubectl exec drey-0 -- drey cluster
 #

@@ -405,6 +405,7 @@ def tokens(user, chromium, node):
     user.fill(name="root")
     user.press("Create", user.dialog())
     expect(user.dialog()).to_contain_text("Copy it now")
+    root = user.dialog().locator(".command code").inner_text()
     user.press("Close", user.dialog())
     expect(user.page.locator("#top")).to_contain_text("root")
     user.press("New token")
@@ -432,17 +433,27 @@ def tokens(user, chromium, node):
     shown += [reader.button(name).count() for name in ["Remove", "Add a node", "New token"]]
     check(not any(shown), "a read-only token shows data, and no way to change them")
 
-    cookie = next(cookie for cookie in reader.context.cookies() if cookie["name"] == "drey_token")
+    cookie = next(cookie for cookie in reader.context.cookies() if cookie["name"].startswith("drey_session"))
     check(cookie["httpOnly"] and cookie["sameSite"] == "Strict", "the cookie is hidden from scripts and other sites")
-    shown_cookie = f"drey_token={cookie['value']}"
+    shown_cookie = f"{cookie['name']}={cookie['value']}"
     try:
-        request(node, "v1/buckets", Cookie=shown_cookie)
+        request(node, "v1/buckets", Cookie=shown_cookie, **{"Drey-Dashboard": "1"})
         answered = 200
     except urllib.error.HTTPError as error:
         answered = error.code
     check(answered == 401, "the cookie is valid for the dashboard only")
     # The browser itself reports the response to the wrong token.
     check(len(reader.complaints) == 1, f"the console shows only the wrong token {reader.complaints}")
+
+    late = User(chromium, node.address)
+    late.open("#/administration")
+    late.page.route("**/v1/tokens", lambda route: route.abort())
+    late.page.get_by_label("Token").fill(root)
+    late.press("Log in")
+    late.press("New token")
+    expect(late.dialog().get_by_label("Grants")).to_be_visible()
+    late.leave()
+    check(True, "a new token asks for grants although the list of tokens has not loaded")
 
     user.press("Revoke", user.row("viewer"))
     user.answer("Revoke")
@@ -478,7 +489,7 @@ def over_tls(chromium, directory, cleanup):
     user.press("New token")
     user.press("Create", user.dialog())
     expect(user.dialog()).to_contain_text("Copy it now")
-    cookie = next(cookie for cookie in user.context.cookies() if cookie["name"] == "drey_token")
+    cookie = next(cookie for cookie in user.context.cookies() if cookie["name"].startswith("drey_session"))
     user.leave()
     check(cookie["secure"], "the dashboard works over TLS, and its cookie is never sent in plain text")
 

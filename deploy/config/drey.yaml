@@ -60,17 +60,21 @@
 # Format of the log: text, json
 #log-format: "text"
 
-# Accept members without the cluster secret. Everyone who can connect to this node can then read,
-# change and destroy all data.
+# Accept members without the cluster secret. Their links are not encrypted then. Until the cluster
+# has a token, everyone who can connect to this node can read, change and destroy all data.
 #insecure: false
 
 # With tls-cert: serve clients without TLS as well, while they change over. Without a cluster
 # secret, a node on a loopback address accepts members without TLS, too.
 #allow-plaintext: false
 
-# Serve clients without a token or certificate, too: they may use all buckets. Without this option,
-# only a node on a loopback address or with insecure serves them, until the cluster has a token.
+# Serve clients without a token or certificate, too: they may use all buckets. They keep these
+# rights when the cluster has tokens, so use it only while you introduce those.
 #allow-anonymous: false
+
+# Serve clients without credentials until the cluster has a token. A node on a loopback address or
+# with insecure does so anyway. Use it in a container whose port only its own machine can reach.
+#anonymous-until-token: false
 
 # File with the token of the first administrator, for a new cluster
 #admin-token-file: "/etc/drey/admin-token"
@@ -167,6 +171,11 @@
 # Web pages that may call the node from a browser, such as https://example.com; * allows all
 #cors-origin: ["https://example.com"]
 
+# Further host names under which HTTP clients without credentials reach the node, such as
+# *.example.com. Addresses, advertised names, names without a dot, and those that end in .internal,
+# .local, .localhost or .svc need no entry.
+#allow-host: ["HOST"]
+
 # Memory budget, into which all limits are fitted (default: the least of the cgroup, RLIMIT_DATA and
 # the machine)
 #memory: "2GiB"
@@ -234,5 +243,5 @@
 # Write the audit log to this file as JSON lines, instead of the node's log
 #audit-log: "/etc/drey/audit-log"
 
-# Without a cluster secret, accept only the certificates of founders and of `drey admit` as members'
+# Refuse to start if members would need neither the cluster secret nor an admitted certificate
 #require-admission: false

@@ -197,3 +197,12 @@ groups:
           summary: "A certificate of {{ $labels.instance }}, or a token in use there, expires soon"
           action: "`drey cluster` names it. Renew the certificate, or run `drey token update NAME --expires TIME`."
           runbook: docs/security.md#expiry
+
+      - alert: DreyIssuerKeysStale
+        expr: drey_findings{job="drey", kind="issuer_keys"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot refresh the keys of an issuer, so a withdrawn key may still log in"
+          action: "`drey issuer ls` on that node says why. Mend the key file, or the way to the issuer."
+          runbook: docs/issuers.md#keys

@@ -88,3 +88,14 @@ tests:
         eval_time: 8m
         exp_samples:
           - {labels: '{instance="a"}', value: 2}
+
+  - name: one node cannot refresh the keys of an issuer
+    interval: 1m
+    input_series:
+      - {series: 'drey_findings{job="drey", instance="a", kind="issuer_keys"}', values: 1x15}
+      - {series: 'drey_findings{job="drey", instance="b", kind="issuer_keys"}', values: 1x3 0x12}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="DreyIssuerKeysStale", alertstate="firing"})
+        eval_time: 12m
+        exp_samples:
+          - {labels: '{instance="a"}', value: 1}

@@ -72,6 +72,7 @@ pub use embedded::{
 pub use error::{EndError, StartError};
 pub use extension::{Extension, pool::lower_task_priority};
 pub use files::disk_space::{disk_space, has_space_to_start, is_disk_space_low};
+pub use files::identity::member_keys::Pins;
 pub use files::identity::{
     BeforeJoin, DataDir, FoundingMember, IdentityError, JoinedCluster, Member, StandaloneNode, inspect_data_dir,
 };
@@ -117,7 +118,7 @@ pub mod transaction {
 /// What only drey's own server needs. It may change in any release.
 #[doc(hidden)]
 pub mod internal {
-    pub use crate::auth::admission::{trusts_all_server_certificates, unstored_admissions};
+    pub use crate::auth::admission::{unstored_admissions, waives_admissions};
     pub use crate::auth::last_uses::{LastUses, UseTimes};
     pub use crate::auth::process_settings::AuthSettings;
     pub use crate::backup::{LedGroup, RestoreReport, RestoredIdentities, Shipped, WithIdentities};
@@ -157,6 +158,11 @@ pub mod internal {
     /// Returns the rules by which a node admits clients now.
     pub fn access_rules(node: &crate::NodeHandle) -> crate::AccessRules {
         node.shared.access_rules(node.shared.roster.is_current())
+    }
+
+    /// Returns the time since a node has started.
+    pub fn uptime(node: &crate::NodeHandle) -> std::time::Duration {
+        node.shared.started.elapsed()
     }
 
     /// Returns whether a certificate can authenticate a client of a node.

@@ -157,7 +157,7 @@ impl Applier<'_> {
     /// Passes the changes of an entry on to watchers, or lets them know that changes are missing.
     fn keep_changes(&mut self, entry_bytes: usize) {
         let recent = &mut self.machine.recent_changes;
-        recent.push(std::mem::take(&mut self.changes), entry_bytes);
+        recent.push(std::mem::take(&mut self.changes), entry_bytes, self.machine.meta.stamp);
         if self.changes_bytes > self.bounds.changes_bytes_max {
             recent.forget_all(self.machine.meta.version);
             self.changes_bytes = 0;

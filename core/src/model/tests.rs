@@ -61,7 +61,14 @@ impl Log {
         Log {
             judge: Judge::new(group, 1, &[Founder::numbered(1), Founder::numbered(2)]),
             names: all.into_iter().filter(|_| dice.one_in(3)).chain([name]).collect(),
-            format: dice.pick(&[FORMAT_WITH_BUFFERS, FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS, FORMAT, FORMAT, FORMAT]),
+            format: dice.pick(&[
+                FORMAT_WITH_BUFFERS,
+                FORMAT_WITH_BOUNDS,
+                FORMAT_WITH_FORKS,
+                FORMAT - 1,
+                FORMAT,
+                FORMAT,
+            ]),
             term: Term(2),
             epoch: 0,
             stamp: Stamp { clock_ms: 1_000_000, ..Stamp::default() },

@@ -102,6 +102,9 @@ pub enum ReadOp {
         read: Box<ChangesRead>,
         /// Whether it gets [`Reply::TooLarge`] if the next version takes much more memory than its limit.
         is_bounded: bool,
+        /// In a bucket without history, the changes before this time count as forgotten. It is in milliseconds since
+        /// 1970, and 0 hides none.
+        since_ms: u64,
     },
     /// Ends the wait of the [`ReadOp::Changes`] with the same ticket. Only for the shard itself.
     ChangesEnd,
@@ -236,7 +239,7 @@ impl ReadOp {
 
     /// Returns a read of changes, for which the limit of its reply is only a hint.
     pub fn changes(read: Box<ChangesRead>) -> ReadOp {
-        ReadOp::Changes { read, is_bounded: false }
+        ReadOp::Changes { read, is_bounded: false, since_ms: 0 }
     }
 
     /// Returns a read of a keyspace, without a limit for its reply.

@@ -59,7 +59,7 @@ impl ChangesBudget {
     pub(super) fn note_read(&mut self, group: GroupId, read: &ReadOp) {
         self.periods[0].read.insert(group);
         // The watchers of a large write take turns for the memory of their replies.
-        if matches!(read, ReadOp::Changes { read, is_bounded: true } if read.bytes_max > LARGE_BYTES_MIN) {
+        if matches!(read, ReadOp::Changes { read, is_bounded: true, .. } if read.bytes_max > LARGE_BYTES_MIN) {
             self.kept_periods = TURN_PERIODS;
             self.unused_periods = 0;
         }

@@ -78,7 +78,7 @@ impl Watches {
         answers: &mut Vec<(Ticket, Result<Reply, Error>)>,
     ) {
         let watch = match op {
-            ReadOp::Changes { read, is_bounded } => Watch::Changes { read: *read, is_bounded },
+            ReadOp::Changes { read, is_bounded, since_ms } => Watch::Changes { read: *read, is_bounded, since_ms },
             ReadOp::ChangesEnd => return answers.extend(self.end(machine, ticket).map(|reply| (ticket, Ok(reply)))),
             ReadOp::Keyspace { bucket, read, .. } => match *read {
                 KeyspaceRead::Events(read) => Watch::Events(bucket, read),

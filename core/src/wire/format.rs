@@ -21,6 +21,7 @@
 //! | 17 | each entry has the cluster's format; bounds on what a write stores and returns; tenants of sessions; entries that end an outage; a flag in replies for values that begin like a collection; functions of buckets; fields that expire; patches of bitmaps; the present [limits](crate::limits), with writes in pieces and messages in fragments; links between rounds; replaced values by version |
 //! | 18 | the interval, the forks and the verifications of continuous backups; protections that also refuse to delete nearly all keys; the limits of forwarded reads; the importing state; copies that another leader continues; separated values in the engine `lsm`; operations on collections; users, roles and grants for keys; changed limits and evictions; the flags, sessions and guarded operations of Consul's API |
 //! | 19 | corrected results of writes, which the module `corrections` lists; homes, issuers, admitted nodes, bound quotas and restored names of former users; links with acknowledgements, links through a third member, and several chunks of a snapshot in flight; steps of expiry, compaction and range deletes that are bounded by bytes; outlines beside the pointers of the engine `lsm`; regions; the withdrawal of a task |
+//! | 20 | the keys of members without a secret; logouts, and the times at which grants grew |
 //!
 //! **A link** uses the newest format that both ends support, as their handshakes say. No end sends
 //! what the other could not read. So nothing may depend on a message that older versions do not
@@ -33,7 +34,7 @@
 //! do not support it.
 
 /// The newest format that this version supports.
-pub const FORMAT: u16 = 19;
+pub const FORMAT: u16 = 20;
 /// The oldest format that this version supports.
 pub const FORMAT_OLDEST: u16 = 2;
 /// The first format that a cluster can be raised to. All versions read what was written before.
@@ -103,6 +104,14 @@ pub const FORMAT_WITH_REGIONS: u16 = 19;
 /// The format that introduced the message with which a node withdraws a task from its leader.
 #[doc(hidden)]
 pub const FORMAT_WITH_WITHDRAWALS: u16 = 19;
+
+/// The first format in which all members have keys, with which they prove themselves on links without the secret.
+#[doc(hidden)]
+pub const FORMAT_WITH_MEMBER_KEYS: u16 = 20;
+
+/// The format that introduced the records of logouts, and of the times at which grants grew.
+#[doc(hidden)]
+pub const FORMAT_WITH_LOGOUTS: u16 = 20;
 
 /// The first format of each corrected result. Entries of earlier formats keep the wrong one, so that all replicas and
 /// all restores apply them alike.

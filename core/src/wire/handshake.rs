@@ -37,6 +37,7 @@ const FIELD_PROCESS: u8 = 1;
 const FIELD_ADDRESS: u8 = 2;
 const FIELD_CLUSTER: u8 = 3;
 const FIELD_RELAY: u8 = 4;
+const FIELD_CHALLENGE: u8 = 5;
 
 /// The handshake of one end of a link.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +71,16 @@ pub struct Hello {
     pub address: String,
     /// None: the sender accepts the link. Otherwise, it refuses the link.
     pub refused: Option<Refusal>,
+}
+
+/// What one end of a link asks of the other.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Demands {
+    /// The member to which the other end is to relay the link.
+    pub relay_target: Option<NodeId>,
+    /// Random bytes. They ask the other end to sign both handshakes with its member key.
+    pub challenge: Option<[u8; 16]>,
 }
 
 /// What a node says about the id of its cluster that clients see. [`Hello::cluster`] is the id that
@@ -176,13 +187,13 @@ impl Hello {
 
     /// Like [`Hello::encode_with_version`], and also announces the id of the cluster.
     pub fn encode_announcing(&self, version: &str, id: AnnouncedId) -> Vec<u8> {
-        self.encode_for_relay(version, id, None)
+        self.encode_demanding(version, id, Demands::default())
     }
 
-    /// Like [`Hello::encode_announcing`]. With a `target`, it asks the other end to relay a link to that member.
+    /// Like [`Hello::encode_announcing`], with demands. A refusal has no space for them.
     #[doc(hidden)]
-    pub fn encode_for_relay(&self, version: &str, id: AnnouncedId, target: Option<NodeId>) -> Vec<u8> {
-        self.encode_with_text(&self.text(version, id, target))
+    pub fn encode_demanding(&self, version: &str, id: AnnouncedId, demands: Demands) -> Vec<u8> {
+        self.encode_with_text(&self.text(version, id, demands))
     }
 
     /// Returns the bytes of a refusal that also tells of a forced promotion.
@@ -227,7 +238,7 @@ impl Hello {
         out
     }
 
-    fn text(&self, version: &str, id: AnnouncedId, relay_target: Option<NodeId>) -> Vec<u8> {
+    fn text(&self, version: &str, id: AnnouncedId, demands: Demands) -> Vec<u8> {
         if let Some(refusal) = &self.refused {
             return cut(&refusal.reason, TEXT_BYTES_MAX).as_bytes().to_vec();
         }
@@ -242,7 +253,8 @@ impl Hello {
         };
         put(FIELD_PROCESS, &self.process.to_le_bytes());
         put(FIELD_ADDRESS, cut(&self.address, usize::from(u8::MAX)).as_bytes());
-        relay_target.iter().for_each(|target| put(FIELD_RELAY, &target.0.to_le_bytes()));
+        demands.relay_target.iter().for_each(|target| put(FIELD_RELAY, &target.0.to_le_bytes()));
+        demands.challenge.iter().for_each(|challenge| put(FIELD_CHALLENGE, challenge));
         match id {
             AnnouncedId::Unsupported => {}
             AnnouncedId::Pending => put(FIELD_CLUSTER, &[]),
@@ -306,12 +318,12 @@ impl Hello {
 
     /// Decodes a complete handshake, and what it says about the id of the cluster.
     pub fn decode_announced(bytes: &[u8]) -> Result<(Hello, AnnouncedId), HandshakeError> {
-        Hello::decode_for_relay(bytes).map(|(hello, id, _)| (hello, id))
+        Hello::decode_demanding(bytes).map(|(hello, id, _)| (hello, id))
     }
 
-    /// Like [`Hello::decode_announced`], and also returns the member to which the sender wants its link relayed.
+    /// Like [`Hello::decode_announced`], and also returns the demands of the sender.
     #[doc(hidden)]
-    pub fn decode_for_relay(bytes: &[u8]) -> Result<(Hello, AnnouncedId, Option<NodeId>), HandshakeError> {
+    pub fn decode_demanding(bytes: &[u8]) -> Result<(Hello, AnnouncedId, Demands), HandshakeError> {
         let fixed = bytes.first_chunk::<FIXED_BYTES>().ok_or(HandshakeError::Malformed("cut short"))?;
         if Hello::length(fixed)? != bytes.len() {
             return Err(HandshakeError::Malformed("wrong length"));
@@ -345,8 +357,8 @@ impl Hello {
         take_u16(&mut rest)?;
         let duration = match kind {
             ACCEPTS => {
-                let (id, relay_target) = hello.take_fields(rest)?;
-                return Ok((hello, id, relay_target));
+                let (id, demands) = hello.take_fields(rest)?;
+                return Ok((hello, id, demands));
             }
             REFUSES_PERMANENTLY => RefusalDuration::Permanent,
             REFUSES_UNTIL_DIALED => RefusalDuration::UntilDialed,
@@ -354,14 +366,14 @@ impl Hello {
         };
         let reason = rest.split(|byte| *byte == 0).next().unwrap_or_default();
         hello.refused = Some(Refusal { reason: text_of(reason), duration });
-        Ok((hello, AnnouncedId::Unsupported, None))
+        Ok((hello, AnnouncedId::Unsupported, Demands::default()))
     }
 
     /// Reads the fields after the version.
-    fn take_fields(&mut self, text: &[u8]) -> Result<(AnnouncedId, Option<NodeId>), HandshakeError> {
+    fn take_fields(&mut self, text: &[u8]) -> Result<(AnnouncedId, Demands), HandshakeError> {
         let mut id = AnnouncedId::Unsupported;
-        let mut relay_target = None;
-        let Some(end) = text.iter().position(|byte| *byte == 0) else { return Ok((id, None)) };
+        let mut demands = Demands::default();
+        let Some(end) = text.iter().position(|byte| *byte == 0) else { return Ok((id, demands)) };
         let mut rest = &text[end + 1..];
         while !rest.is_empty() {
             let [kind, length] = take::<2>(&mut rest)?;
@@ -373,11 +385,12 @@ impl Hello {
                 FIELD_ADDRESS => self.address = text_of(field),
                 FIELD_CLUSTER if field.is_empty() => id = AnnouncedId::Pending,
                 FIELD_CLUSTER => id = AnnouncedId::Agreed(ClusterId(u128::from_le_bytes(take(&mut { field })?))),
-                FIELD_RELAY => relay_target = Some(NodeId(u64::from_le_bytes(take(&mut { field })?))),
+                FIELD_RELAY => demands.relay_target = Some(NodeId(u64::from_le_bytes(take(&mut { field })?))),
+                FIELD_CHALLENGE => demands.challenge = Some(take(&mut { field })?),
                 _ => {}
             }
         }
-        Ok((id, relay_target))
+        Ok((id, demands))
     }
 }
 
@@ -429,10 +442,10 @@ mod tests {
     }
 
     #[test]
-    fn a_handshake_can_name_the_target_of_a_relay() {
-        for target in [None, Some(NodeId(3))] {
-            let bytes = hello().encode_for_relay("1", AnnouncedId::Pending, target);
-            assert_eq!(Hello::decode_for_relay(&bytes), Ok((hello(), AnnouncedId::Pending, target)));
+    fn a_handshake_can_have_demands() {
+        for demands in [Demands::default(), Demands { relay_target: Some(NodeId(3)), challenge: Some([7; 16]) }] {
+            let bytes = hello().encode_demanding("1", AnnouncedId::Pending, demands);
+            assert_eq!(Hello::decode_demanding(&bytes), Ok((hello(), AnnouncedId::Pending, demands)));
         }
     }
 

@@ -15,6 +15,8 @@ pub enum AnonymousClients {
     /// no identities.
     #[default]
     IfLocal,
+    /// Allowed on any address, while the cluster has no identities.
+    UntilFirstIdentity,
     /// Always allowed.
     Allowed,
     /// Never allowed.
@@ -42,6 +44,13 @@ pub struct AccessRules {
     /// The rules follow from the cluster's current state. Otherwise this node has not caught up
     /// with it yet.
     pub is_certain: bool,
+    /// The cluster had no identities when this node last knew it, and the node needs none to serve.
+    pub knows_no_identity: bool,
+    /// Clients without credentials will be served, unless this node learns of an identity when it catches up.
+    pub may_be_open: bool,
+    /// Whether the operator lets everybody use the buckets, with or without identities.
+    #[doc(hidden)]
+    pub is_always_open: bool,
     pub(crate) has_caught_up: bool,
     pub(crate) last_uses: Arc<LastUses>,
     pub(crate) known_certificates: Option<Arc<KnownCertificates>>,
@@ -51,7 +60,7 @@ pub struct AccessRules {
 
 impl AccessRules {
     /// Returns whether the node knows all identities. [`AccessRules::is_certain`] also holds for a
-    /// node that has missed the first one.
+    /// node that always serves anonymous clients, and may have missed the first one.
     pub fn is_current(&self) -> bool {
         self.is_certain && self.has_caught_up
     }

@@ -5,11 +5,9 @@ use std::sync::OnceLock;
 
 static SETTINGS: OnceLock<AuthSettings> = OnceLock::new();
 
-/// How a node decides who is a member, and how it proves that it may become one.
+/// How a node proves that it may become a member.
 #[derive(Clone, Default)]
 pub struct AuthSettings {
-    /// `--require-admission`.
-    pub requires_admission: bool,
     /// The token with which a node that has neither a secret nor a certificate asks to join.
     pub join_token: Option<String>,
 }

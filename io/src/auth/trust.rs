@@ -13,7 +13,6 @@ use futures_rustls::rustls::{CommonState, ServerConfig};
 use super::access::{AccessRules, AnonymousClients};
 use super::admission::KnownCertificates;
 use super::last_uses::LastUses;
-use super::process_settings::AuthSettings;
 use crate::net::stream::Proof;
 use crate::node::program_state::ProgramState;
 
@@ -31,7 +30,7 @@ pub(crate) struct Trust {
     /// What was logged last, to avoid repetitions.
     logged: Mutex<LoggedWarnings>,
     pub last_uses: Arc<LastUses>,
-    /// Some if members have certificates, and these need an admission.
+    /// Some if members prove with certificates that they belong to the cluster.
     pub known_certificates: Option<Arc<KnownCertificates>>,
     /// It is here so that the access rules can refer to it.
     pub program_state: Arc<ProgramState>,
@@ -95,10 +94,8 @@ impl Trust {
         rules: TrustRules,
     ) -> Trust {
         let known_certificates = match choose_credentials(keyring.clone(), certificates.clone()) {
-            Some(Credentials::Certificates(own)) if AuthSettings::of_process().requires_admission => {
-                Some(Arc::new(KnownCertificates::new(own)))
-            }
-            _ => None,
+            Some(Credentials::Certificates(own)) => Some(Arc::new(KnownCertificates::new(own))),
+            Some(Credentials::Secret(_)) | None => None,
         };
         Trust {
             known_certificates,
@@ -112,19 +109,13 @@ impl Trust {
         }
     }
 
-    pub(crate) fn trusts_all_server_certificates(&self) -> bool {
-        matches!(self.credentials(), Some(Credentials::Certificates(_))) && self.known_certificates.is_none()
+    /// Returns whether members have certificates, and a node without one can be a member all the same.
+    pub(crate) fn waives_admissions(&self) -> bool {
+        self.known_certificates.is_some() && !self.is_required()
     }
 
     /// Logs whom the node trusts although its operator may not expect it, at each start.
     pub(crate) fn warn(&self, address: SocketAddr) {
-        if self.trusts_all_server_certificates() {
-            tracing::warn!(
-                "there is no cluster secret, so every server certificate from the CA in --tls-ca can act as a member, \
-                 with all rights: if that CA also signs other servers or clients, set --cluster-secret-file or \
-                 --require-admission"
-            );
-        }
         match self.credentials() {
             Some(_) if self.rules.insecure => tracing::warn!(
                 "insecure: members without the cluster secret or a certificate are accepted too; start without \
@@ -132,8 +123,8 @@ impl Trust {
             ),
             None if !address.ip().is_loopback() => tracing::warn!(
                 %address,
-                "insecure: there is no cluster secret, so anyone who can connect to this address can read and change \
-                 all data, and can join, stop or destroy this cluster"
+                "insecure: there is no cluster secret, so the links of members are not encrypted, and until there is \
+                 a token, anyone who can connect to this address can read and change all data"
             ),
             _ => {}
         }
@@ -159,23 +150,37 @@ impl Trust {
         self.credentials().is_some() && !self.rules.insecure && !is_changing_over
     }
 
+    /// Returns whether every link of this node has the cluster secret.
+    pub(crate) fn requires_secret(&self) -> bool {
+        self.keyring.is_some() && self.is_required()
+    }
+
     /// Returns the access rules of a cluster with these members. `is_known` means that they are
     /// from the system group, and `has_caught_up` that this node has applied everything that the group
     /// had decided before it started.
     pub(crate) fn access(&self, members: Arc<Members>, is_known: bool, has_caught_up: bool) -> AccessRules {
         let TrustRules { insecure, anonymous_clients, is_local, .. } = self.rules;
+        let is_open_without_identities = match anonymous_clients {
+            AnonymousClients::IfLocal => is_local || insecure,
+            AnonymousClients::UntilFirstIdentity | AnonymousClients::Allowed => true,
+            AnonymousClients::Refused => false,
+        };
+        let is_always_open = anonymous_clients == AnonymousClients::Allowed;
         let refuses_anonymous = anonymous_clients == AnonymousClients::Refused;
-        let is_open = (is_local || insecure) && !refuses_anonymous;
+        let knows_no_identity = is_known && !refuses_anonymous && members.identities().is_empty();
+        let may_be_open = knows_no_identity && is_open_without_identities;
         AccessRules {
             changes: members.changes(),
-            allows_anonymous: anonymous_clients == AnonymousClients::Allowed
-                || is_open && is_known && members.identities().is_empty(),
+            allows_anonymous: is_always_open || (may_be_open && has_caught_up),
+            knows_no_identity,
+            may_be_open,
+            is_always_open,
             requires_certificates: self.requires_certificates(),
             requires_proof: self.is_required(),
             has_secret: self.keyring.is_some(),
             awaits_administrator: refuses_anonymous && members.identities().is_empty(),
-            // After a downtime, the node may not know yet that a token was revoked.
-            is_certain: is_known && (members.identities().is_empty() || has_caught_up),
+            // After a downtime, the node may not know yet that a token was revoked, or that the first one exists.
+            is_certain: is_known && (has_caught_up || (is_always_open && knows_no_identity)),
             has_caught_up,
             last_uses: Arc::clone(&self.last_uses),
             known_certificates: self.known_certificates.clone(),

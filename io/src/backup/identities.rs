@@ -164,7 +164,12 @@ impl Plan {
         let fits = match record {
             Record::User(_) => false,
             Record::Issuer(issuer) => self.has_same_roles(issuer.roles(), present),
-            Record::Role(_) | Record::RevokedCertificate(_) | Record::AdmittedNode(_) | Record::BoundQuota(_) => true,
+            Record::Role(_)
+            | Record::RevokedCertificate(_)
+            | Record::AdmittedNode(_)
+            | Record::BoundQuota(_)
+            | Record::Logouts(_)
+            | Record::GrantTime(_) => true,
         };
         fits && present.record(&record.name()).is_none()
     }

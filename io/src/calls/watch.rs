@@ -110,8 +110,8 @@ impl Watcher {
                 Ok(self.no_changes())
             }
             Reply::ChangesForgotten { first } => Err(Error::Compacted(format!(
-                "this node no longer has the changes before version {first}: read the keys again, and watch from the \
-                 version after that of the read"
+                "this node no longer has the changes before version {first}, or they are older than the caller's \
+                 rights: read the keys again, and watch from the version after that of the read"
             ))),
             other => Err(wrong_reply(&other)),
         }

@@ -94,7 +94,12 @@ impl OtherMembers {
             Error::NotFound(format!("there is no member named {:?}", printable(name, TEXT_CHARS_MAX)))
         })?;
         let cluster = cluster_as_told_by(member.id, shared);
-        let token = token.filter(|_| credentials.is_none());
+        let token = if credentials.is_none() { token } else { None };
+        if token.is_some() && !shared.is_linked_to(member.id) {
+            // Another program may listen at the address of a stopped member.
+            let why = format!("no answer from {name}: this node has no link to it");
+            return Err(Error::Explained { error: Box::new(Error::DeadlineExceeded), why });
+        }
         let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
         let clients = match &mut *clients {
             Some(clients) => clients,

@@ -273,6 +273,7 @@ fn may_work_later(code: Code) -> bool {
 
 fn joined(answer: JoinResponse, incarnation: u64, past: BeforeJoin) -> JoinedCluster {
     let member = |member: proto::Member| Member { id: member.id, name: member.name, address: member.address };
+    let pin = |key: &proto::MemberKey| Some((key.id, key.key.as_ref().try_into().ok()?));
     JoinedCluster {
         cluster: answer.cluster,
         epoch: answer.epoch,
@@ -280,6 +281,7 @@ fn joined(answer: JoinResponse, incarnation: u64, past: BeforeJoin) -> JoinedClu
         node: answer.id,
         incarnation,
         members: answer.members.into_iter().map(member).collect(),
+        member_keys: answer.member_keys.iter().filter_map(pin).collect(),
         past,
     }
 }

@@ -29,7 +29,7 @@ pub enum Proof {
     /// With the cluster secret: it is a member or an operator.
     Secret,
     /// With the certificate of a node with this name, in a cluster without a secret: it can be a
-    /// member. As a client, it has all rights unless its name has or had an identity.
+    /// member. As a client, it has all rights if its name is admitted, and has never had an identity.
     NodeCertificate(Arc<str>),
     /// With a client's certificate with this name.
     ClientCertificate(Arc<str>),

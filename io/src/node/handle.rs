@@ -120,6 +120,15 @@ impl NodeHandle {
         self.shared.identity.cluster().to_string()
     }
 
+    /// Returns the public keys with which the members must prove themselves on links without the secret.
+    #[doc(hidden)]
+    pub fn member_keys(&self) -> crate::Pins {
+        if self.shared.trust.requires_secret() {
+            return Default::default();
+        }
+        self.shared.member_keys.enforced_pins(&self.shared.roster)
+    }
+
     /// Returns what the node did in the last five minutes, in steps of a second, the oldest first.
     /// Only includes steps that ended after `since_ms`, in milliseconds since 1970.
     pub fn activity(&self, since_ms: u64) -> Vec<ActivityStep> {

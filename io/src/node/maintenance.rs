@@ -149,6 +149,7 @@ fn maintain(config: &Config, node: &NodeHandle, done: &mut LastRun) -> Usage {
     done.space = DiskSpace { reserve_bytes: settings.min_free_disk, ..disk_space::disk_space(config) };
     tell_space(node, done.space);
     node.shared.trust.refresh();
+    node.shared.save_member_keys();
     let members = node.shared.roster.members();
     let directories = node.shared.directories.as_ref();
     if let Some(directories) = directories

@@ -21,11 +21,13 @@ use crate::backup::{Archives, Shipped};
 use crate::extension::SharedExtension;
 use crate::extension::pool::TaskPool;
 use crate::files::identity::fence::Fenced;
+use crate::files::identity::member_keys::{Expected, MemberKeys};
 use crate::files::identity::{self, Identity};
 use crate::metrics::activity::Activity;
 use crate::metrics::usage::Usage;
 use crate::metrics::{BucketSizes, ExecutorMetrics};
 use crate::net::admission::Admissions;
+use crate::net::stream::Stream;
 use crate::node::key_counts::KeyCounts;
 use crate::node::known_indexes::KnownIndexes;
 use crate::peers::cluster_id::ClusterIdAgreement;
@@ -56,6 +58,7 @@ pub(crate) struct Shared {
     pub started: Instant,
     pub trust: Trust,
     pub known_peers: Mutex<KnownPeers>,
+    pub member_keys: MemberKeys,
     /// A random number of this start: see [`Hello::process`].
     pub process: u64,
     /// The processes that this node's shards are linked to. Each runs at the address of its member.
@@ -218,6 +221,16 @@ impl Shared {
         judged.map(drop).inspect_err(|error| self.react_to_refusal(peer, error, origin))
     }
 
+    /// Returns which key a peer must prove on a link.
+    pub(crate) fn expected_key(&self, peer: NodeId, stream: &Stream) -> Expected {
+        let certificate = self.trust.known_certificates.as_ref().zip(stream.admission_name());
+        let is_proven = match certificate {
+            Some((known, name)) => known.is_admitted(&self.roster.members(), &name),
+            None => stream.is_authenticated(),
+        };
+        if is_proven { Expected::Nothing } else { self.member_keys.expected(peer, &self.roster) }
+    }
+
     /// Refuses a peer if another process uses a copy of its data directory: two nodes with one id
     /// would both vote. Only the process at the member's address is accepted.
     pub(crate) fn refuse_copy(&self, hello: &Hello) -> Result<(), HandshakeError> {
@@ -239,6 +252,23 @@ impl Shared {
     pub(crate) fn note_process(&self, peer: NodeId, shard: ShardId, process: u64) -> impl Drop {
         self.linked_processes.lock().unwrap_or_else(PoisonError::into_inner).insert((peer, shard), process);
         LinkedProcess { shared: self, link: (peer, shard) }
+    }
+
+    /// Returns whether any shard has a link to a peer.
+    #[cfg(feature = "join")]
+    pub(crate) fn is_linked_to(&self, peer: NodeId) -> bool {
+        let linked = self.linked_processes.lock().unwrap_or_else(PoisonError::into_inner);
+        linked.iter().any(|((other, _), _)| *other == peer)
+    }
+
+    /// Saves the keys of the members if they have changed, and if this node can have links without the secret.
+    pub(crate) fn save_member_keys(&self) {
+        if !self.trust.requires_secret()
+            && let Err(error) = self.member_keys.save(&self.roster)
+        {
+            // The periodic work tries again.
+            tracing::debug!(%error, "cannot save the keys of the members");
+        }
     }
 
     /// Records the program that a peer runs.

@@ -25,6 +25,7 @@ use crate::backup::{Archives, Shipped};
 use crate::config::Config;
 use crate::error::StartError;
 use crate::files::identity::fence::Fenced;
+use crate::files::identity::member_keys::MemberKeys;
 use crate::files::identity::{self, Identity};
 use crate::files::lock::DirectoryLock;
 use crate::files::log_files::LogDirectory;
@@ -96,11 +97,13 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
     }
     let now_ms = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_millis() as u64);
     let known_peers = directories.as_ref().map(|directories| identity::load_known_peers(&directories.data));
+    let joined_keys = config.joined.as_ref().map(|joined| joined.member_keys.clone()).unwrap_or_default();
     let shared = Shared {
         cluster_id: ClusterIdAgreement::new(&identity, data_dir.map(Path::to_owned)),
         awaited_founders: AwaitedFounders::new(&identity, quorum),
         trust,
         known_peers: Mutex::new(known_peers.transpose()?.unwrap_or_default()),
+        member_keys: MemberKeys::load(data_dir, drey_core::NodeId(identity.node), joined_keys)?,
         process: identity::random_u64()?.max(1),
         linked_processes: Mutex::default(),
         has_served: AtomicBool::new(false),

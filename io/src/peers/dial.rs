@@ -14,19 +14,19 @@ use drey_core::system::Member;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::FORMAT_WITH_RELAYS;
 use drey_core::wire::handshake::{HandshakeError, Refusal, RefusalDuration};
-use drey_core::wire::known_peers::Origin;
 use drey_core::wire::redial::Redial;
 use drey_tls::Credentials;
-use futures_lite::{AsyncWriteExt, future};
+use futures_lite::future;
 use futures_rustls::{TlsConnector, TlsStream};
 
 use super::address_updates::update_address;
-use super::handshake::{HANDSHAKE_TIMEOUT, ReadHello, read_hello, with_time_limit};
+use super::greeting::greet;
+use super::handshake::{HANDSHAKE_TIMEOUT, ReadHello, with_time_limit};
 use super::link::{CancelOnDrop, PeerLink};
 use super::relay;
 use crate::net::resolve::resolve;
 use crate::net::stream::{Proof, Stream};
-use crate::node::program::{Program, VERSION};
+use crate::node::program::Program;
 use crate::node::shared::Shared;
 use crate::runtime::{self, TcpStream};
 use crate::shard::handle::ShardHandle;
@@ -237,21 +237,10 @@ pub(super) async fn connect(
         None => Ok(connect_to_any(address).await?),
     };
     let mut stream = open(shared, address, connect_plain).await?;
-    // The peer may require an admission too, and then accepts this node only after it has dialed it.
+    // The peer may not have admitted this node either, and then accepts it only after it has dialed it.
     note_certificate(shared, peer.id, &stream, false);
     let own = shared.hello(peer.id, handle.shard);
-    stream.write_all(&own.encode_for_relay(VERSION, shared.cluster_id.announced(), relay_target)).await?;
-    stream.flush().await?;
-    let ReadHello { hello: answer, version, id, fence, .. } =
-        with_time_limit(HANDSHAKE_TIMEOUT, read_hello(&mut stream)).await?;
-    if let Some(fence) = fence
-        && answer.cluster == own.cluster
-        && (stream.is_authenticated() || !shared.trust.is_required())
-    {
-        shared.hear_fence(&fence, address);
-        return Err(format!("region {} was promoted by force", fence.region).into());
-    }
-    shared.check_handshake(&own, &answer, Origin { dialed: true, authenticated: stream.is_authenticated() })?;
+    let ReadHello { hello: answer, version, id, .. } = greet(shared, &mut stream, &own, relay_target, address).await?;
     note_certificate(shared, peer.id, &stream, true);
     shared.awaited_founders.accepted_by(peer.id);
     if !shared.awaited_founders.have_all_accepted() {

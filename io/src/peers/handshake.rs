@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use drey_core::NodeId;
 use drey_core::internal::regions::Fence;
-use drey_core::wire::handshake::{AnnouncedId, FIXED_BYTES, Hello};
+use drey_core::wire::handshake::{AnnouncedId, Demands, FIXED_BYTES, Hello};
 use futures_lite::AsyncReadExt;
 
 use crate::net::stream::Stream;
@@ -18,10 +17,10 @@ pub(super) struct ReadHello {
     /// The version of its program.
     pub version: Option<String>,
     pub id: AnnouncedId,
-    /// The member to which it wants its connection relayed.
-    pub relay_target: Option<NodeId>,
+    pub demands: Demands,
     /// The forced promotion because of which it refuses the link.
     pub fence: Option<Fence>,
+    pub bytes: Vec<u8>,
 }
 
 pub(super) async fn read_hello(stream: &mut Stream) -> Result<ReadHello, String> {
@@ -32,8 +31,8 @@ pub(super) async fn read_hello(stream: &mut Stream) -> Result<ReadHello, String>
     let mut bytes = fixed.to_vec();
     bytes.resize(length, 0);
     stream.read_exact(&mut bytes[FIXED_BYTES..]).await.map_err(|error| error.to_string())?;
-    let (hello, id, relay_target) = Hello::decode_for_relay(&bytes).map_err(|error| error.to_string())?;
-    Ok(ReadHello { hello, version: Hello::version(&bytes), id, relay_target, fence: Hello::fence(&bytes) })
+    let (hello, id, demands) = Hello::decode_demanding(&bytes).map_err(|error| error.to_string())?;
+    Ok(ReadHello { hello, version: Hello::version(&bytes), id, demands, fence: Hello::fence(&bytes), bytes })
 }
 
 pub(super) async fn with_time_limit<T>(

@@ -17,8 +17,10 @@ mod holder;
 mod issue;
 mod keyring;
 mod login;
+mod member_key;
 mod pem_files;
 mod secret;
+mod split_session;
 mod token;
 
 pub use certificates::{CertificateFiles, Certificates};
@@ -39,6 +41,8 @@ pub mod internal {
         admission_name, admission_name_in, revocation_of, serial_and_name, serial_and_name_in, spiffe_id,
     };
     pub use crate::login::Login;
+    pub use crate::member_key::{MemberKey, PublicKey, SIGNATURE_BYTES, random_bytes};
+    pub use crate::split_session::SplitSession;
 }
 
 /// The maximum size of a file. All public authorities together take less than a tenth of it.

@@ -4,8 +4,8 @@ use argon2::{Algorithm, Argon2, Params, Version};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest;
-use ring::rand::{SecureRandom, SystemRandom};
 
+use crate::member_key::random_bytes;
 use crate::secret::SecretError;
 
 /// The prefix of each generated token, by which tools find tokens in the wrong places.
@@ -13,9 +13,7 @@ const PREFIX: &str = "drey_";
 
 /// Generates a random token of 256 bits.
 pub fn generate_token() -> Result<String, SecretError> {
-    let mut bytes = [0; 32];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| SecretError::NoRandomness)?;
-    Ok(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes)))
+    Ok(format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random_bytes::<32>()?)))
 }
 
 /// Derives the token that a password stands for. It takes some milliseconds and 19 MiB.

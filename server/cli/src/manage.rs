@@ -24,7 +24,7 @@ pub(crate) enum ManageCommand {
     /// Set up a team with its own bucket
     #[command(subcommand)]
     Tenant(TenantCommand),
-    /// Let a node with this certificate join nodes that have --require-admission
+    /// Let a node with this certificate join a cluster that has certificates and no secret
     Admit(AdmitArgs),
     /// Make a region the one that votes
     ///

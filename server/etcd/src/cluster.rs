@@ -112,6 +112,7 @@ pub(crate) async fn defragment(keyspace: Keyspace<'_>, _: EmptyRequest) -> Serve
 pub(crate) async fn hash(keyspace: Keyspace<'_>, request: RevisionRequest) -> Served<HashKvResponse> {
     let described = keyspace.describe(ReadMode::Local, TIMEOUT_DEFAULT_MS).await?;
     let version = if request.revision > 0 { requests::version(request.revision) } else { described.header.version };
+    keyspace.may_read_at(ReadMode::Local, (request.revision > 0).then_some(version)).await?;
     let (mut all, mut hash) = (Query::new(KeyRange::default()), 0);
     all.read.at = Some(version);
     let mut next = Some(all);

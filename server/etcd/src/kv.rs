@@ -1,5 +1,6 @@
 //! The service `KV`.
 
+use drey_core::Version;
 use drey_core::operation::{ReadMode, Transaction, TransactionOp};
 use drey_etcd_api::{
     DeleteRangeRequest, DeleteRangeResponse, Header, HeaderResponse, PutRequest, PutResponse, RangeRequest,
@@ -18,7 +19,10 @@ use crate::errors::{Failure, KEY_NOT_FOUND, LEASE_NOT_FOUND, Served};
 use crate::{requests, responses};
 
 pub(crate) async fn range(keyspace: Keyspace<'_>, request: RangeRequest) -> Served<RangeResponse> {
-    let (position, found) = keyspace.query(requests::mode(request.serializable), requests::query(request)?).await?;
+    let mode = requests::mode(request.serializable);
+    let query = requests::query(request)?;
+    keyspace.may_read_at(mode, query.read.at).await?;
+    let (position, found) = keyspace.query(mode, query).await?;
     Ok(responses::range(header(keyspace, position), found))
 }
 
@@ -32,8 +36,19 @@ pub(crate) async fn txn(keyspace: Keyspace<'_>, request: TxnRequest) -> Served<T
     } else {
         requests::txn(request, limits)?
     };
+    keyspace.may_read_at(mode, oldest_revision(&transaction)).await?;
     let (position, branch) = keyspace.transaction(mode, transaction).await?;
     Ok(responses::txn(header(keyspace, position), branch))
+}
+
+/// Returns the oldest revision that a range in either branch of a transaction names.
+fn oldest_revision(transaction: &Transaction) -> Option<Version> {
+    let of_op = |op: &TransactionOp| match op {
+        TransactionOp::Query(query) => query.read.at,
+        TransactionOp::Transaction(nested) => oldest_revision(nested),
+        _ => None,
+    };
+    transaction.success.iter().chain(&transaction.failure).filter_map(of_op).min()
 }
 
 async fn apply(keyspace: Keyspace<'_>, op: TransactionOp) -> Served<(Option<Header>, ResponseOp)> {

@@ -52,6 +52,11 @@ pub(crate) async fn serve(call: IncomingCall<'_>) -> Result<ResponseBody, Refusa
     }
 }
 
+/// Returns whether a call uses buckets. The others also have to answer while there is no quorum.
+pub(crate) fn is_on_data(path: &str) -> bool {
+    path.starts_with("/drey.v1.Kv/") || path.starts_with("/drey.v1.Buckets/")
+}
+
 /// Returns whether the request of a call has values, and so may be oversized.
 pub(crate) fn has_values(path: &str) -> bool {
     matches!(

@@ -2,8 +2,8 @@
 
 use drey_client::proto::{
     ClaimPromotionRequest, ClaimPromotionResponse, InviteRequest, InviteResponse, JoinRequest, JoinResponse, Member,
-    PromoteRequest, PromoteResponse, ReloadConfigRequest, ReloadConfigResponse, RemoveRequest, RemoveResponse,
-    SettingChange, TransferLeaderRequest, TransferLeaderResponse, member::Role,
+    MemberKey, PromoteRequest, PromoteResponse, ReloadConfigRequest, ReloadConfigResponse, RemoveRequest,
+    RemoveResponse, SettingChange, TransferLeaderRequest, TransferLeaderResponse, member::Role,
 };
 use drey_core::system::Members;
 use drey_core::{Error, GroupId, Incarnation, NodeId};
@@ -29,6 +29,7 @@ pub(crate) async fn join(call: &Call, request: JoinRequest) -> Result<JoinRespon
     if incarnation.is_some() && node.is_some_and(|node| node.cluster_id().is_none()) {
         return Err(Error::NotReady("the founders have not agreed on the id of the cluster yet".to_owned()));
     }
+    let keys = node.map(NodeHandle::member_keys).unwrap_or_default();
     Ok(JoinResponse {
         id: joined.id.0,
         cluster: founding_id.unwrap_or(joined.cluster),
@@ -36,6 +37,7 @@ pub(crate) async fn join(call: &Call, request: JoinRequest) -> Result<JoinRespon
         groups: joined.groups,
         epoch: joined.epoch,
         already_member: joined.already_member,
+        member_keys: keys.into_iter().map(|(id, key)| MemberKey { id, key: key.to_vec().into() }).collect(),
     })
 }
 

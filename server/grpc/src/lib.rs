@@ -120,6 +120,7 @@ pub fn serve(
         let call = Call::new(backend.clone(), Rc::clone(&client), caller, Protocol::Grpc);
         if let Some(route) = route {
             return Box::pin(async {
+                call.await_access_rules().await;
                 call.await_key_of_caller().await;
                 Ok(rpc::answer(call, route, request).await.map(Either::Left))
             });
@@ -127,6 +128,9 @@ pub fn serve(
         let reported_changes = Rc::clone(&reported_changes);
         // hyper and the executor move this future several times, which costs more than a box.
         Box::pin(async move {
+            if calls::is_on_data(request.uri().path()) {
+                call.await_access_rules().await;
+            }
             call.await_key_of_caller().await;
             let mut response = dispatch::answer(&call, request).await;
             report_member_changes(call.backend().member_changes(), &reported_changes, response.headers_mut());

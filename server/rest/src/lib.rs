@@ -12,7 +12,7 @@
 //! - [`rpc`] and [`http_api`] carry the calls of other protocols, and [`hangup`] ends them with their connection;
 //! - [`spelling`] gives the headers of their responses the capitals that their clients expect;
 //! - [`openapi`] describes the calls, from the same table and types;
-//! - [`origin`] decides which web pages may call.
+//! - [`hosts`] and [`origin`] decide which web pages may call.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -23,6 +23,7 @@ mod conditions;
 mod dashboard;
 mod events;
 mod hangup;
+mod hosts;
 mod http_api;
 mod openapi;
 mod origin;
@@ -188,7 +189,7 @@ fn call_of(
         None => api.filter(|api| api.claims(head)).map_or(Claimed::Rest, Claimed::Http),
     };
     if matches!(route, Claimed::Rest) {
-        calls::dashboard::apply_cookie_token(&mut head.headers);
+        calls::login::apply_session(&mut head.headers);
     }
     (Call::new(backend, client, caller.of_request(&head.headers), Protocol::Rest), route)
 }
@@ -197,7 +198,8 @@ fn call_of(
 async fn answer(call: &Call, route: Claimed, head: Parts, mut body: Incoming) -> Response<ReplyBody> {
     let api = if let Claimed::Http(api) = route { Some(api) } else { None };
     let is_rest = matches!(route, Claimed::Rest);
-    let (origin, answered) = match origin::check(&head, call.client().cors_origins(), call.is_host_trusted()) {
+    let admitted = hosts::check(call, &head).and_then(|()| origin::check(&head, call.client().cors_origins()));
+    let (origin, answered) = match admitted {
         Err(refusal) => (None, Err(refusal)),
         Ok(origin) => (origin, admit_and_answer(call, route, &head, &mut body).await),
     };
@@ -238,6 +240,9 @@ async fn admit_and_answer(
     body: &mut Incoming,
 ) -> Result<Response<ReplyBody>, Refusal> {
     let guard = call.client().begin()?;
+    if !matches!(route, Claimed::Rest) {
+        call.await_access_rules().await;
+    }
     call.await_key_of_caller().await;
     let logged_in = call.with_basic_login(&head.headers).await?;
     let call = logged_in.as_ref().unwrap_or(call);

@@ -2,9 +2,8 @@
 //!
 //! A browser sends simple requests from any page to any address, and only hides the reply. So any
 //! page could write to the nodes that its reader can reach. Requests that change something are
-//! therefore refused if they come from a foreign page, unless `--cors-origin` names it.
-
-use std::net::Ipv4Addr;
+//! therefore refused if they come from a foreign page, unless `--cors-origin` names it. So are
+//! the requests for its scripts and images, whose success would tell it that a key exists.
 
 use drey_core::Error;
 use http::request::Parts;
@@ -24,15 +23,18 @@ const METHODS: HeaderValue = HeaderValue::from_static("GET, HEAD, PUT, POST, PAT
 #[derive(Debug)]
 pub(crate) struct AllowedOrigin(HeaderValue);
 
-/// Finds out whether a request comes from a foreign page, and whether that page may send it. If the
-/// host is trusted, no foreign domain can lead to this node.
-pub(crate) fn check(
-    request: &Parts,
-    allowed: &[String],
-    is_host_trusted: bool,
-) -> Result<Option<AllowedOrigin>, Refusal> {
-    let Some(origin) = request.headers.get(header::ORIGIN) else { return Ok(None) };
-    if is_own(origin, request, is_host_trusted) {
+/// Finds out whether a request comes from a foreign page, and whether that page may send it. The request's
+/// [host](crate::hosts) must have been checked.
+pub(crate) fn check(request: &Parts, allowed: &[String]) -> Result<Option<AllowedOrigin>, Refusal> {
+    let Some(origin) = request.headers.get(header::ORIGIN) else {
+        if is_embedded_in_foreign_page(request) && allowed.is_empty() {
+            return Err(
+                Error::PermissionDenied("other web pages may not embed the replies of a node".to_owned()).into()
+            );
+        }
+        return Ok(None);
+    };
+    if is_own(origin, request) {
         return Ok(None);
     }
     if allowed.iter().any(|allowed| allowed == "*" || allowed.as_bytes() == origin.as_bytes()) {
@@ -47,21 +49,19 @@ pub(crate) fn check(
     Err(Error::PermissionDenied(message).into())
 }
 
-/// Returns whether this node served the page. Anybody can own a domain that resolves to the node's
-/// address. So unless the host is trusted, only names count that nobody can own.
-fn is_own(origin: &HeaderValue, request: &Parts, is_host_trusted: bool) -> bool {
+/// Returns whether this node served the page.
+fn is_own(origin: &HeaderValue, request: &Parts) -> bool {
     let authority = request.uri.authority().map(|authority| authority.as_str().as_bytes());
     let host = request.headers.get(header::HOST).map(HeaderValue::as_bytes).or(authority);
     let origin = origin.as_bytes();
     let origin = origin.strip_prefix(b"http://").or_else(|| origin.strip_prefix(b"https://"));
-    origin.is_some_and(|origin| Some(origin) == host && (is_host_trusted || is_local_name(origin)))
+    origin.is_some_and(|origin| Some(origin) == host)
 }
 
-/// Returns whether this is an address, or a name without a domain, such as `localhost:9000`.
-fn is_local_name(authority: &[u8]) -> bool {
-    let authority = String::from_utf8_lossy(authority);
-    let host = authority.rsplit_once(':').map_or(&*authority, |(host, _)| host);
-    !host.contains('.') || host.parse::<Ipv4Addr>().is_ok()
+/// Returns whether a browser says that it loads a part of a foreign page, and does not follow a link.
+fn is_embedded_in_foreign_page(request: &Parts) -> bool {
+    request.headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site")
+        && request.headers.get("sec-fetch-dest").is_some_and(|destination| destination != "document")
 }
 
 impl AllowedOrigin {
@@ -86,34 +86,36 @@ mod tests {
 
     #[test]
     fn foreign_pages_change_nothing_unless_they_are_allowed() {
-        let verdict_at = |host: &str, is_host_trusted, method: Method, origin: Option<&str>, allowed: &[&str]| {
+        let verdict_at = |host: &str, method: Method, origin: Option<&str>, allowed: &[&str]| {
             let mut request = http::Request::builder().method(method).uri("/kv/a").header("host", host);
             if let Some(origin) = origin {
                 request = request.header("origin", origin);
             }
             let (head, ()) = request.body(()).unwrap().into_parts();
             let allowed: Vec<String> = allowed.iter().map(|&allowed| allowed.to_owned()).collect();
-            check(&head, &allowed, is_host_trusted).map(|origin| origin.is_some()).map_err(|_| "refused")
+            check(&head, &allowed).map(|origin| origin.is_some()).map_err(|_| "refused")
         };
-        let verdict = |method, origin, allowed: &[&str]| verdict_at("node:9000", false, method, origin, allowed);
+        let verdict = |method, origin, allowed: &[&str]| verdict_at("node:9000", method, origin, allowed);
         let page = Some("https://page.example");
         assert_eq!(verdict(Method::PUT, None, &[]), Ok(false));
         assert_eq!(verdict(Method::PUT, Some("http://node:9000"), &[]), Ok(false));
         assert_eq!(verdict(Method::GET, page, &[]), Ok(false));
-        assert!(
-            ["localhost:9000", "[::1]:9000", "10.0.0.1:9000", "10.0.0.1"]
-                .iter()
-                .all(|name| is_local_name(name.as_bytes()))
-        );
-        assert!(!is_local_name(b"evil.example:9000"));
         assert_eq!(verdict(Method::POST, page, &[]), Err("refused"));
         assert_eq!(verdict(Method::POST, Some("null"), &[]), Err("refused"));
         assert_eq!(verdict(Method::POST, page, &["https://other.example"]), Err("refused"));
         assert_eq!(verdict(Method::POST, page, &["https://page.example"]), Ok(true));
         assert_eq!(verdict(Method::GET, page, &["*"]), Ok(true));
         // The node's own page, if its name is a domain.
-        assert_eq!(verdict_at("page.example", false, Method::PUT, page, &[]), Err("refused"));
-        assert_eq!(verdict_at("page.example", true, Method::PUT, page, &[]), Ok(false));
-        assert_eq!(verdict_at("node:9000", true, Method::PUT, page, &[]), Err("refused"));
+        assert_eq!(verdict_at("page.example", Method::PUT, page, &[]), Ok(false));
+    }
+
+    #[test]
+    fn a_foreign_page_may_link_to_a_node_but_not_embed_its_replies() {
+        let is_served = |site, destination| {
+            let request = http::Request::builder().header("sec-fetch-site", site).header("sec-fetch-dest", destination);
+            check(&request.body(()).unwrap().into_parts().0, &[]).is_ok()
+        };
+        assert!(is_served("cross-site", "document") && is_served("same-origin", "image"));
+        assert!(!is_served("cross-site", "script") && !is_served("same-site", "image"));
     }
 }

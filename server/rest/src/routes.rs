@@ -14,10 +14,11 @@ use hyper::body::Incoming;
 use matchit::Router;
 
 use crate::calls::{
-    batches, buckets, cluster, collections, dashboard, descriptions, history, keys, live, metrics, node, overview,
-    probes, ranges, roles, sessions, simple, snapshots, tokens, watch,
+    batches, buckets, cluster, collections, dashboard, descriptions, history, keys, live, login, metrics, node,
+    overview, probes, ranges, roles, sessions, simple, snapshots, tokens, watch,
 };
 use crate::events::ReplyBody;
+use crate::hosts;
 use crate::openapi::Document;
 use crate::refusal::Refusal;
 use crate::request::MatchedRequest;
@@ -112,6 +113,7 @@ modules! {
     Live: live;
     Watch: watch;
     Dashboard: dashboard;
+    Login: login;
     Overview: overview;
 }
 
@@ -160,6 +162,7 @@ pub(crate) async fn answer_monitor(call: &Call, has_metrics: bool, head: &Parts,
             serve(route, MatchedRequest { call, guard, head, params, body }).await
         }
         Some((route @ Route::Metrics(_), params)) if has_metrics => {
+            hosts::check_for_anybody(call, head)?;
             serve(route, MatchedRequest { call, guard, head, params, body }).await
         }
         _ if has_metrics => {
@@ -169,20 +172,30 @@ pub(crate) async fn answer_monitor(call: &Call, has_metrics: bool, head: &Parts,
     }
 }
 
+/// Returns whether a path is that of a probe, which tells nothing about the data.
+pub(crate) fn is_probe(head: &Parts) -> bool {
+    ROUTER.at(head.uri.path()).is_ok_and(|found| matches!(found.value.find(&Method::GET), Some(Route::Probes(_))))
+}
+
 /// Finds the call for a request, and serves it.
 pub(crate) async fn answer(call: &Call, guard: CallGuard, head: &Parts, body: &mut Incoming) -> Served {
     let found = ROUTER.at(head.uri.path()).map_err(|_| no_such_path(head.uri.path()))?;
     let methods = found.value;
+    if matches!(methods.find(&head.method), Some(Route::Login(_))) {
+        call.await_access_rules().await;
+    }
     let is_for_everybody = match methods.find(&head.method) {
         Some(Route::Probes(_)) => true,
         Some(Route::Node(route)) => route.is_for_everybody(head),
-        // These calls include the login.
-        Some(Route::Dashboard(_)) => true,
+        Some(Route::Dashboard(_) | Route::Login(_)) => true,
         // This call authenticates its caller itself.
         Some(Route::Overview(_)) => true,
         _ => false,
     };
     if !is_for_everybody {
+        if !matches!(methods.find(&head.method), Some(Route::Cluster(_) | Route::Node(_) | Route::Metrics(_))) {
+            call.await_access_rules().await;
+        }
         call.authenticate()?;
     }
     if let Some(route) = methods.find(&head.method) {

@@ -52,9 +52,19 @@ impl<B: Backend> Call<B> {
 
     /// Like [`Call::administration`], for a call that is needed when there is no quorum. This node's own list decides.
     pub(crate) fn administration_without_quorum(&self) -> Result<Administration<'_, B>, Error> {
-        let rules = self.backend().access();
+        let mut rules = self.backend().access();
+        if rules.may_be_open && !rules.is_certain {
+            // No quorum can tell whether a first token exists. If one does, it is among the writes that are lost.
+            rules = Rc::new(self.backend().access_with(drey_io::internal::members(self.backend().node()?)));
+        }
         self.require_administrator(&rules)?;
         Ok(Administration { call: self, name: self.caller().name(&rules), rules })
+    }
+
+    /// Lets any caller store that it has logged out, which is the only change that needs no administrator.
+    pub(crate) fn administration_of_own_session(&self) -> Administration<'_, B> {
+        let rules = self.backend().access();
+        Administration { call: self, name: self.caller().name(&rules), rules }
     }
 
     /// Fails if this node knows that the caller is no administrator. A protocol checks this before

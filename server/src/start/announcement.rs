@@ -58,8 +58,8 @@ pub(super) fn announce(node: &Node, args: &StartArgs, scheme: &str) {
 }
 
 /// A node that has joined, or that restarts in a cluster with identities, refuses all clients until
-/// it has caught up with the system group.
+/// it has caught up with the system group. If it knows of no identity, its first calls wait for that.
 fn admits_clients(node: &Node) -> bool {
     let rules = drey_io::internal::access_rules(node);
-    rules.is_certain && !rules.awaits_administrator
+    rules.knows_no_identity || (rules.is_certain && !rules.awaits_administrator)
 }

@@ -4,6 +4,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use crate::support::command_line::{CommandResult, Home};
+use crate::support::http::Client;
 use crate::support::processes::Cluster;
 use crate::support::site::{Site, until};
 
@@ -54,13 +55,13 @@ fn words<'a>(options: &'a [String], more: &[&'a str]) -> Vec<&'a str> {
 #[test]
 fn only_founders_and_admitted_nodes_have_the_rights_of_members() {
     let authority = Authority::new();
-    let required = ["--require-admission"];
     // Each founder has its own certificate, whose name is not that of the node.
     let mut cluster = Cluster::start_some(0, &[]);
     for node in 0..3 {
-        cluster.set_founder_options(node, &words(&authority.issue(&format!("host-{node}")), &required));
+        cluster.set_founder_options(node, &words(&authority.issue(&format!("host-{node}")), &[]));
         cluster.start_node(node);
     }
+    cluster.wait_until_listening(0);
     let run = |cluster: &Cluster, holder: &str, line: &str| authority.run(cluster, 0, holder, line);
     run(&cluster, "host-0", "token create root --admin").done();
     let are_stored = |listed: &str| (0..3).all(|node| listed.contains(&format!("admitted node: host-{node}")));
@@ -70,7 +71,7 @@ fn only_founders_and_admitted_nodes_have_the_rights_of_members() {
     let stranger = authority.issue("stranger");
     assert!(run(&cluster, "stranger", "set k v").err.contains("has no rights"));
     let seed = cluster.address(0).to_owned();
-    let new = cluster.join_with("n4", &seed, &words(&stranger, &required));
+    let new = cluster.join_with("n4", &seed, &words(&stranger, &[]));
     assert_ne!(cluster.wait_for_exit(new, WITHIN), Some(0));
     assert!(cluster.log(new).contains("`drey admit stranger`"), "{}", cluster.log(new));
     run(&cluster, "host-0", "admit --certificate stranger.crt").done();
@@ -81,7 +82,16 @@ fn only_founders_and_admitted_nodes_have_the_rights_of_members() {
 
     cluster.kill(2);
     cluster.wipe(2);
-    cluster.set_founder_options(2, &words(&authority.issue("host-2"), &["--require-admission", "--replace-lost"]));
+    cluster.set_founder_options(2, &words(&authority.issue("wiki"), &[]));
+    cluster.start_node(2);
+    until("another server answers at the member's address", || cluster.log(0).contains("not known as the member"));
+    for line in ["get k", "token create mine --admin"] {
+        assert!(run(&cluster, "wiki", line).err.contains("has no rights"), "{line}");
+    }
+
+    cluster.kill(2);
+    cluster.wipe(2);
+    cluster.set_founder_options(2, &words(&authority.issue("host-2"), &["--replace-lost"]));
     cluster.start_node(2);
     until("the lost member is replaced", || authority.run(&cluster, 2, "stranger", "get k").code == Some(0));
 }
@@ -92,13 +102,15 @@ fn a_server_certificate_has_no_more_rights_than_its_token_or_its_identity() {
     let start = || Cluster::start_single_with(&words(&authority.issue("n1"), &[]));
     let old = start();
     let run = |cluster: &Cluster, holder: &str, line: &str| authority.run(cluster, 0, holder, line);
-    until("the finding", || run(&old, "n1", "cluster").text().contains("--require-admission"));
+    run(&old, "n1", "set secret v").done();
     authority.issue("team");
+    for line in ["get secret", "token create intruder --admin"] {
+        assert_ne!(run(&old, "team", line).code, Some(0), "before the first token: {line}");
+    }
     authority.issue("guest");
     authority.issue_with("pod", "/O=SPIRE", ",URI:spiffe://example.org/ns/shop/sa/web");
     for line in [
         "token create root --admin",
-        "set secret v",
         "token create team --certificate",
         "token revoke team",
         "token create guest --certificate --expires 1ms",
@@ -149,4 +161,29 @@ fn the_first_token_names_the_members_that_have_missed_it() {
     let created = Home::new().drey(&format!("--server {} --timeout 30s token create root --admin", cluster.address(0)));
     assert!(created.text().starts_with("drey_") && created.text().lines().count() == 1, "{created:?}");
     assert!(created.err.contains("have not confirmed the first token: n3\n"), "{created:?}");
+}
+
+#[test]
+fn a_member_that_has_missed_the_first_token_serves_nobody_without_one() {
+    let mut cluster = Cluster::start();
+    crate::support::server::run(cluster.wait_until_founded(WITHIN));
+    cluster.command(2, &["set", "k", "v"]);
+    until("the member has the key", || cluster.command(2, &["get", "k", "--local"])["value"] == "v");
+    cluster.stop(2);
+    let mut site = Site { cluster, home: Home::new(), root: String::new(), node: 0 };
+    let created = site.home.drey(&format!("--server {} --timeout 30s token create root --admin", site.address()));
+    assert_eq!(created.code, Some(0), "{created:?}");
+    site.cluster.kill(0);
+    site.cluster.kill(1);
+    site.cluster.start_node(2);
+    site.cluster.wait_until_listening(2);
+    let address = site.cluster.address(2).parse().unwrap();
+    let read = || Client::connect_at_once(address).get("/v1/buckets/default/keys/k?read=local");
+    read().error(503, "not_ready");
+    site.cluster.start_node(0);
+    until("the member has caught up", || {
+        let status = read().status;
+        assert_ne!(status, 200);
+        status == 401
+    });
 }

@@ -47,11 +47,11 @@ fn a_token_of_an_issuer_logs_in_through_every_protocol() {
     let mut browser = Client::connect_to(site.address().parse().unwrap());
     let basic = format!("authorization: Basic {}\r\n", STANDARD.encode(format!("any:{token}")));
     assert_eq!(browser.request("GET /v1/buckets/shop/keys/k", &basic, "").status, 200);
-    let json = "content-type: application/json\r\n";
-    let logged_in = browser.request("POST /login", json, json!({ "token": token }).to_string());
-    let cookie = logged_in.headers["set-cookie"].split(';').next().unwrap();
-    let caller = browser.request("GET /v1/caller", &format!("cookie: {cookie}\r\ndrey-dashboard: 1\r\n"), "");
-    assert_eq!(caller.json(200)["name"], "idp:shop:web");
+    let session = site.log_in(&token);
+    assert_eq!(browser.request("GET /v1/caller", &session, "").json(200)["name"], "idp:shop:web");
+    assert_eq!(browser.request("POST /logout", &session, "").status, 200);
+    browser.request("GET /v1/buckets/shop/keys/k", &session, "").error(401, "unauthenticated");
+    assert!(can_read(&site, &token), "a logout closes only the session");
 }
 
 #[test]
@@ -155,6 +155,64 @@ fn keys_in_a_file_rotate_too() {
         let refused = site.run(&site.root, &format!("issuer update idp {option}")).err;
         assert!(refused.contains(why) && !refused.contains(&site.root), "{refused}");
     }
+}
+
+#[test]
+fn a_withdrawn_key_returns_only_by_a_command() {
+    let provider = Provider::start();
+    let site = start(&provider);
+    let token = provider.token("shop:web");
+    let publish = |keys: Value| site.home.write("keys.json", json!({ "keys": keys }).to_string());
+    publish(json!([provider.key.public()]));
+    site.admin("issuer update idp --keys-file keys.json");
+    assert!(can_read(&site, &token));
+    publish(json!([]));
+    until("the last key is withdrawn", || !can_read(&site, &token));
+    publish(json!([provider.key.public()]));
+    until("the node reports the file", || site.admin("issuer ls")[0]["failure"].to_string().contains("were withdrawn"));
+    assert!(!can_read(&site, &token));
+    site.admin("issuer update idp --keys-file keys.json");
+    assert!(can_read(&site, &token));
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn a_refresh_that_keeps_failing_is_a_finding_and_a_metric() {
+    let provider = Provider::start();
+    let site = start(&provider);
+    let keys = json!({ "keys": [provider.key.public()] }).to_string();
+    site.home.write("keys.json", &keys);
+    site.admin("issuer update idp --keys-file keys.json");
+    let has = |count: u32| {
+        let metrics = site.http(&site.root, "GET /metrics", "");
+        metrics.text().contains(&format!("drey_findings{{kind=\"issuer_keys\"}} {count}"))
+    };
+    site.home.write("keys.json", "{ half");
+    until("the finding begins", || has(1));
+    assert!(site.admin("cluster")[0]["findings"].to_string().contains("not JSON"));
+    site.home.write("keys.json", &keys);
+    until("the finding ends", || has(0));
+}
+
+#[test]
+fn an_issuer_whose_tokens_could_never_be_verified_is_refused() {
+    let site = Site::start(&[]);
+    let number = |bytes: usize| URL_SAFE_NO_PAD.encode(vec![0xff; bytes]);
+    for keys in [
+        json!([]),
+        json!([{ "kty": "RSA", "e": "AQAB", "n": number(128) }]),
+        json!([{ "kty": "RSA", "e": "AQAB", "n": number(256), "alg": "RSA-OAEP" }]),
+        json!([{ "kty": "EC", "crv": "P-521", "x": number(66), "y": number(66) }]),
+        json!([{ "kty": "EC", "crv": "P-256", "x": number(32), "y": number(32), "alg": "ES384" }]),
+        json!([{ "kty": "OKP", "crv": "X25519", "x": number(32) }]),
+        json!([{ "kty": "oct", "k": number(32) }]),
+    ] {
+        site.home.write("keys.json", json!({ "keys": keys }).to_string());
+        let refused = site.run(&site.root, "issuer create idp --url idp --audience drey --keys-file keys.json");
+        assert!(refused.err.contains("it has no public key for signatures"), "{keys}: {refused:?}");
+    }
+    let refused = site.run(&site.root, "issuer create idp --url http://user:hunter2@127.0.0.1:1 --audience drey");
+    assert!(refused.err.contains("no user name or password") && !refused.err.contains("hunter2"), "{refused:?}");
 }
 
 #[test]

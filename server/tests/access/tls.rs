@@ -192,7 +192,7 @@ fn a_certificate_for_servers_has_only_the_rights_of_its_identity() {
         let [node, plane] = ["node", "plane"].map(|name| client(&cluster, authority.files(Some(name))));
         let identity = |name: &str| CreateTokenRequest { name: name.to_owned(), admin: true, ..Default::default() };
         node.create_token(identity("root")).await.unwrap();
-        put(&plane).await.unwrap();
+        assert_eq!(put(&plane).await.unwrap_err().code, Code::Unauthenticated);
         let grants = vec!["plane:admin".to_owned()];
         node.create_token(CreateTokenRequest { admin: false, certificate: true, grants, ..identity("plane") })
             .await
@@ -209,7 +209,6 @@ fn a_certificate_for_servers_has_only_the_rights_of_its_identity() {
         let plane = client(&cluster, authority.files(Some("plane")));
         assert_eq!(plane.create_token(identity("mine")).await.unwrap_err().code, Code::Unauthenticated);
         put(&node).await.unwrap();
-        wait_for_log(&cluster, "every server certificate from the CA in --tls-ca can act as a member", 2).await;
     });
 }
 

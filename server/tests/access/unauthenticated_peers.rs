@@ -4,7 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use drey_client::Client;
@@ -13,6 +13,7 @@ use drey_core::wire::handshake::{FIXED_BYTES, Hello, Refusal, RefusalDuration};
 use drey_core::{ClusterId, Incarnation, NodeId};
 
 use crate::support::processes::Cluster;
+use crate::support::site::{Site, until};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -44,9 +45,13 @@ fn say(address: &str, hello: &Hello) -> Option<Hello> {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
     stream.write_all(&hello.encode()).unwrap();
+    read_hello(&mut stream)
+}
+
+fn read_hello(stream: &mut TcpStream) -> Option<Hello> {
     let mut bytes = vec![0; FIXED_BYTES];
     stream.read_exact(&mut bytes).ok()?;
-    bytes.resize(Hello::length(bytes.first_chunk().unwrap()).unwrap(), 0);
+    bytes.resize(Hello::length(bytes.first_chunk().unwrap()).ok()?, 0);
     stream.read_exact(&mut bytes[FIXED_BYTES..]).ok()?;
     Some(Hello::decode(&bytes).unwrap())
 }
@@ -123,4 +128,60 @@ fn outsiders_cannot_take_the_places_of_founders_before_they_start() {
         cluster.wait_until_settled(0, 3, TIMEOUT).await;
         assert_eq!(cluster.running(), [0, 1, 2]);
     });
+}
+
+/// Starts three members with a token, and stops the third once the others have pinned its key.
+fn cluster_with_stopped_member() -> Site {
+    let mut site = Site::of(Cluster::start());
+    until("all members are linked", || site.run(&site.root, "cluster --check").code == Some(0));
+    until("the pins are enforced and saved", || {
+        (0..3).all(|node| {
+            let keys =
+                std::fs::read_to_string(site.cluster.data_dir(node).join("member-keys.json")).unwrap_or_default();
+            ["\"is_enforced\": true", "\"1\":", "\"2\":", "\"3\":"].iter().all(|part| keys.contains(part))
+        })
+    });
+    site.cluster.stop(2);
+    site
+}
+
+#[test]
+fn a_program_on_the_port_of_a_stopped_member_neither_links_nor_stops_a_node() {
+    let mut site = cluster_with_stopped_member();
+    let identity = std::fs::read(site.cluster.data_dir(2).join("identity.json")).unwrap();
+    let identity = serde_json::Deserializer::from_slice(&identity).into_iter::<serde_json::Value>().next();
+    // Whoever has listened on the port of another stopped member knows this.
+    let incarnation = Incarnation(identity.unwrap().unwrap()["incarnation"].as_u64().unwrap());
+    let listener = TcpListener::bind(site.cluster.address(2)).unwrap();
+    let goodbye = Refusal { reason: "you were removed".into(), duration: RefusalDuration::Permanent };
+    for refused in [None, Some(goodbye.clone()), None, Some(goodbye)] {
+        let (mut stream, heard) = listener
+            .incoming()
+            .map(Result::unwrap)
+            .find_map(|mut stream| read_hello(&mut stream).map(|heard| (stream, heard)))
+            .unwrap();
+        let posing = Hello { from: heard.to, to: heard.from, incarnation, ..heard.clone() };
+        let answer = say(&heard.address, &posing).unwrap();
+        assert!(answer.refused.unwrap().reason.contains("must prove its member key"));
+        stream.write_all(&Hello { refused, ..posing }.encode()).unwrap();
+        stream.shutdown(std::net::Shutdown::Write).unwrap();
+        assert_eq!(stream.read(&mut [0; 64]).unwrap_or(0), 0, "the node sends it no message");
+    }
+    drop(listener);
+    site.cluster.start_node(2);
+    until("the member is back", || site.run(&site.root, "cluster --check").code == Some(0));
+    assert_eq!(site.cluster.running(), [0, 1, 2]);
+}
+
+#[test]
+fn a_node_with_the_identity_of_a_member_but_another_key_gets_no_link() {
+    let mut site = cluster_with_stopped_member();
+    std::fs::remove_file(site.cluster.data_dir(2).join("member-keys.json")).unwrap();
+    site.cluster.start_node(2);
+    site.admin("set k v");
+    until("both directions are refused", || {
+        let log = site.cluster.log(0);
+        log.contains("it has another key than the member") && log.contains("lacks the key of that member")
+    });
+    assert_ne!(site.run(&site.root, "cluster --check").code, Some(0));
 }

@@ -11,12 +11,16 @@ struct Scene {
     moved: String,
     tenant: String,
     revoked: String,
+    /// The headers of a session that was logged out of.
+    closed_session: String,
+    /// A token of an issuer's key that was withdrawn, and is in its file again.
+    of_withdrawn_key: String,
 }
 
 type Probe = fn(&Scene) -> bool;
 
 /// Each state, with the behavior that shows it.
-const STATES: [(&str, Probe); 9] = [
+const STATES: [(&str, Probe); 11] = [
     ("a password", |scene| scene.site.connect().request("AUTH shop pw") == "+OK"),
     ("a home that a change of grants has kept", |scene| scene.site.etcd_get(&scene.moved, "k").is_some()),
     ("a chosen home", |scene| scene.site.consul_get(&scene.tenant, "k").is_some()),
@@ -25,11 +29,28 @@ const STATES: [(&str, Probe); 9] = [
     ("a full tenant", |scene| scene.site.consul_put(&scene.tenant, "large", &"x".repeat(5_000)).status != 200),
     ("an issuer that is down", |scene| scene.site.etcd_get(&scene.provider.token("pod"), "k").is_some()),
     ("an admitted node", |scene| scene.site.run(&scene.site.root, "admit n9").json()["changed"] == false),
+    ("a logout", |scene| scene.site.request("GET /v1/buckets", &scene.closed_session, "").status == 401),
+    ("a withdrawn key", |scene| scene.site.http(&scene.of_withdrawn_key, "GET /v1/buckets", "").status == 401),
     ("a revoked name", |scene| {
         let is_refused = scene.site.http(&scene.revoked, "GET /v1/buckets", "").status == 401;
         is_refused && scene.site.run(&scene.site.root, "admit former").err.contains("was the name of an identity")
     }),
 ];
+
+/// Creates an issuer whose file loses its key, and then has it again. Returns a token of that key.
+fn withdraw_key(site: &Site) -> String {
+    let provider = Provider::start();
+    let keys = serde_json::json!({ "keys": [provider.key.public()] }).to_string();
+    site.home.write("keys.json", &keys);
+    site.admin(&format!("issuer create filed --url {} --audience drey --keys-file keys.json", provider.url));
+    site.admin("issuer allow filed --claim sub=pod --role pods");
+    let token = provider.token("pod");
+    assert_eq!(site.http(&token, "GET /v1/buckets", "").status, 200);
+    site.home.write("keys.json", r#"{"keys": []}"#);
+    until("the key is withdrawn", || site.http(&token, "GET /v1/buckets", "").status == 401);
+    site.home.write("keys.json", &keys);
+    token
+}
 
 impl Scene {
     fn start() -> Scene {
@@ -51,7 +72,10 @@ impl Scene {
             site.admin(line);
         }
         provider.published.lock().unwrap().is_down = true;
-        Scene { site, provider, moved, tenant, revoked }
+        let closed_session = site.log_in(&tenant);
+        assert_eq!(site.request("POST /logout", &closed_session, "").status, 200);
+        let of_withdrawn_key = withdraw_key(&site);
+        Scene { site, provider, moved, tenant, revoked, closed_session, of_withdrawn_key }
     }
 
     fn judge(&self) {

@@ -69,7 +69,9 @@ fn a_login_stores_a_session_in_a_cookie_for_the_dashboard_only() {
     assert_eq!(rules, "Path=/; HttpOnly; SameSite=Strict", "and Secure over TLS");
     let cookie = format!("cookie: {cookie}\r\n");
     client.request("GET /v1/buckets", &cookie, "").error(401, "unauthenticated");
-    let own = format!("{cookie}drey-dashboard: 1\r\n");
+    let replayed = format!("{cookie}drey-dashboard: 1\r\n");
+    client.request("GET /v1/buckets", &replayed, "").error(401, "unauthenticated");
+    let own = format!("{cookie}drey-dashboard: {}\r\n", login.json(200)["session_key"].as_str().unwrap());
     client.request("GET /v1/buckets", &own, "").json(200);
     client.request("PUT /kv/a", &own, r#"{"value": "b"}"#).error(403, "permission_denied");
     let caller = client.request("GET /v1/caller", &own, "").json(200);
@@ -78,7 +80,8 @@ fn a_login_stores_a_session_in_a_cookie_for_the_dashboard_only() {
 
     let logout = client.request("POST /logout", &own, "");
     assert!(
-        logout.headers["set-cookie"].starts_with("drey_token=; ") && logout.headers["set-cookie"].contains("Max-Age=0")
+        logout.headers["set-cookie"].starts_with("drey_session=; ")
+            && logout.headers["set-cookie"].contains("Max-Age=0")
     );
     client.request("GET /v1/buckets", &own, "").error(401, "unauthenticated");
 }

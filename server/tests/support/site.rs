@@ -101,8 +101,18 @@ impl Site {
     }
 
     pub(crate) fn http(&self, token: &str, line: &str, body: &str) -> Answer {
-        let headers = format!("authorization: Bearer {token}\r\n");
-        Client::connect_to(self.address().parse().unwrap()).request(line, &headers, body)
+        self.request(line, &format!("authorization: Bearer {token}\r\n"), body)
+    }
+
+    /// Logs in as the dashboard does. Returns the headers of the session.
+    pub(crate) fn log_in(&self, token: &str) -> String {
+        let login = self.request("POST /login", "", &json!({ "token": token }).to_string());
+        let cookie = login.headers["set-cookie"].split(';').next().unwrap();
+        format!("cookie: {cookie}\r\ndrey-dashboard: {}\r\n", login.json(200)["session_key"].as_str().unwrap())
+    }
+
+    pub(crate) fn request(&self, line: &str, headers: &str, body: &str) -> Answer {
+        Client::connect_to(self.address().parse().unwrap()).request(line, headers, body)
     }
 
     pub(crate) fn etcd(&self, token: &str, call: &str, request: &Value) -> Answer {

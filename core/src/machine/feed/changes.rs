@@ -63,6 +63,7 @@ impl ChangesRead {
                 version_max: Size::UNLIMITED,
             },
             clock_ms,
+            since_ms: 0,
         }
     }
 

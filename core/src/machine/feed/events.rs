@@ -55,6 +55,7 @@ impl EventsRead {
             },
             // Events have no times to live.
             clock_ms: 0,
+            since_ms: 0,
         }
     }
 }

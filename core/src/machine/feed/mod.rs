@@ -30,7 +30,7 @@ use page::{End, Gatherer, Item, Limits, Page};
 /// A watcher's read, in the form of its protocol.
 #[derive(Clone, Debug)]
 pub(crate) enum Watch {
-    Changes { read: ChangesRead, is_bounded: bool },
+    Changes { read: ChangesRead, is_bounded: bool, since_ms: u64 },
     Events(BucketName, EventsRead),
 }
 
@@ -53,6 +53,8 @@ struct FeedRead<'a> {
     limits: Limits,
     /// The time from which times to live are counted.
     clock_ms: u64,
+    /// See [`ReadOp::Changes`](crate::operation::typed::ReadOp::Changes).
+    since_ms: u64,
 }
 
 impl Watch {
@@ -115,9 +117,9 @@ impl Machine {
     /// its first version.
     pub(crate) fn poll(&self, watch: &Watch, has_waited: bool, clock_ms: u64) -> Result<Polled, Error> {
         match watch {
-            Watch::Changes { read, is_bounded } => {
+            Watch::Changes { read, is_bounded, since_ms } => {
                 let of_feed = if *is_bounded { read.of_feed_up_to(clock_ms) } else { read.of_feed(clock_ms) };
-                self.poll_changes(read, of_feed, has_waited)
+                self.poll_changes(read, FeedRead { since_ms: *since_ms, ..of_feed }, has_waited)
             }
             Watch::Events(bucket, read) => self.poll_events(bucket, read),
         }
@@ -145,7 +147,8 @@ impl Machine {
         if !continues && let Some(end) = read.obstacle_in::<T>(history) {
             return Ok(Page::empty(read.from, end));
         }
-        Ok(recent.map_or(Page::empty(read.from, End::Stored), |recent| read_recent(recent, read, history.version())))
+        let from_memory = |recent| read_recent(recent, read, history.version(), Version(0));
+        Ok(recent.map_or(Page::empty(read.from, End::Stored), from_memory))
     }
 
     /// Reads the changes up to `last` of a bucket without history.
@@ -156,7 +159,7 @@ impl Machine {
         if read.from < first {
             return Page::empty(read.from, End::Forgotten(first));
         }
-        read_recent(&self.recent_changes, read, last)
+        read_recent(&self.recent_changes, read, last, self.recent_changes.first_since(read.since_ms))
     }
 
     /// Reads the changes from before a bucket had its history. None: there were none.
@@ -184,8 +187,8 @@ impl FeedRead<'_> {
     }
 }
 
-/// Reads changes that are all in memory, up to the version `last`.
-fn read_recent<T: Item>(recent: &RecentChanges, read: FeedRead, last: Version) -> Page<T> {
+/// Reads changes that are all in memory, up to the version `last`. The watcher may not see those before `visible`.
+fn read_recent<T: Item>(recent: &RecentChanges, read: FeedRead, last: Version, visible: Version) -> Page<T> {
     let mut page = Gatherer::new(read, last);
     for change in recent.starting_at(read.from) {
         if !page.enter(change.version) {
@@ -196,6 +199,7 @@ fn read_recent<T: Item>(recent: &RecentChanges, read: FeedRead, last: Version) -
             // Only the store knows the keys that an emptying has removed.
             None if T::NEEDS_HISTORY => return page.finish(End::Stored),
             Some(key) if !read.range.contains(key) => {}
+            _ if change.version < visible => return Page::empty(read.from, End::Forgotten(visible)),
             _ => page.add(change),
         }
     }

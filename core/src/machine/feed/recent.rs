@@ -13,6 +13,7 @@ use bytes::Bytes;
 
 use super::FeedRead;
 use crate::limits::BUCKETS_PER_GROUP_MAX;
+use crate::machine::entry::Stamp;
 use crate::machine::record::{Lineage, StoredRecord, ValueRecord};
 use crate::name::BucketName;
 use crate::operation::typed::Content;
@@ -44,6 +45,8 @@ struct EntryChanges {
     changes: Vec<RecentChange>,
     /// The memory that they use. Most values share the bytes of the log entry.
     bytes: usize,
+    /// The time of the entry, in milliseconds since 1970.
+    wall_ms: u64,
 }
 
 /// A change as it is kept.
@@ -132,7 +135,7 @@ impl RecentChanges {
     }
 
     /// Adds the changes of a log entry, which has `entry_bytes`.
-    pub(crate) fn push(&mut self, changes: Vec<RecentChange>, entry_bytes: usize) {
+    pub(crate) fn push(&mut self, changes: Vec<RecentChange>, entry_bytes: usize, stamp: Stamp) {
         if changes.is_empty() {
             return;
         }
@@ -147,7 +150,8 @@ impl RecentChanges {
         let mut exact = Vec::with_capacity(changes.len());
         exact.extend(changes);
         self.bytes += bytes;
-        self.entries.push_back(EntryChanges { changes: exact, bytes });
+        let wall_ms = stamp.clock_ms.saturating_add_signed(stamp.walls_ahead_ms);
+        self.entries.push_back(EntryChanges { changes: exact, bytes, wall_ms });
     }
 
     /// The memory that the changes use.
@@ -200,6 +204,13 @@ impl RecentChanges {
     /// Returns the last version that was forgotten for this bucket in particular, or 0.
     pub(crate) fn last_forgotten(&self, bucket: &BucketName) -> Version {
         self.forgotten.get(bucket).copied().unwrap_or_default()
+    }
+
+    /// Returns the version after the last change that is older than a time.
+    pub(super) fn first_since(&self, wall_ms: u64) -> Version {
+        let older = self.entries.partition_point(|entry| entry.wall_ms < wall_ms);
+        let last = self.entries.range(..older).next_back().and_then(|entry| entry.changes.last());
+        last.map_or(Version(0), |change| change.version.next())
     }
 
     /// Returns the changes from a version on, in order.
@@ -262,7 +273,7 @@ mod tests {
                 previous: None,
                 lineages: None,
             };
-            recent.push(vec![change], 20);
+            recent.push(vec![change], 20, Stamp::default());
         }
         recent.shrink(2_500_000);
         assert_eq!(recent.first_known(&BucketName::DEFAULT), Version(2));

@@ -339,7 +339,7 @@ impl Applier<'_> {
             self.writes.insert(generation.history(&name), Some(history.to_bytes()));
             self.machine.schedule.update(&name, Some(history));
             if let Some(watched) = self.machine.watched_histories.get_mut(&name) {
-                watched.push(recent, self.recorder.entry_bytes);
+                watched.push(recent, self.recorder.entry_bytes, self.machine.meta.stamp);
             }
         }
     }

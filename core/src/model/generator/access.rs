@@ -5,8 +5,8 @@ use crate::internal::Write;
 use crate::model::rules::FORMER_USERS;
 use crate::name::KeyRange;
 use crate::system::access::{
-    AccessChange, Buckets, ClaimRule, Home, Issuer, KeyGrant, KeySource, Level, Record, RecordName, Residence, Role,
-    User,
+    AccessChange, Buckets, ClaimRule, GrantTime, Grantee, Home, Issuer, KeyGrant, KeySource, Level, Logouts, Record,
+    RecordName, Residence, Role, Session, User,
 };
 use crate::system::regions::RegionChange;
 use crate::system::{BackupChange, BackupSetting, Grant, Identities, Identity, Members, Permission, SystemWrite};
@@ -76,10 +76,16 @@ impl Generator<'_> {
 
     /// Draws a record that is neither a user nor a role.
     fn other_record(&self) -> Record {
-        match self.dice.below(5) {
+        match self.dice.below(7) {
             0 => Record::RevokedCertificate("01 user-1".into()),
             1 => Record::AdmittedNode("n1".into()),
             2 => Record::BoundQuota("one".into()),
+            3 => {
+                let mut logouts = Logouts::new("user-1".into());
+                logouts.add(Session { expires_ms: 9, id: self.dice.below(2) });
+                Record::Logouts(logouts.into())
+            }
+            4 => Record::GrantTime(GrantTime { grantee: Grantee::Role(ROLES[0].into()), at_ms: self.dice.below(2) }),
             _ => self.issuer().into(),
         }
     }

@@ -64,7 +64,7 @@ fn a_watcher_gets_a_large_write_only_once_it_has_asked_for_its_memory() {
             with_previous: false,
             bytes_max,
         };
-        let reads = vec![(Ticket(1), ReadOp::Changes { read: read.into(), is_bounded: true })];
+        let reads = vec![(Ticket(1), ReadOp::Changes { read: read.into(), is_bounded: true, since_ms: 0 })];
         let done = worker.perform(StorageJob::Read { group: GROUP, reads, now_ms: 0, clock_ms: 0 });
         let StorageDone::Read { mut results, .. } = done else { panic!("{done:?}") };
         results.remove(0).1.unwrap()
@@ -137,7 +137,7 @@ fn a_node_that_is_short_of_memory_forgets_only_the_large_writes_that_nobody_has_
             with_previous: false,
             bytes_max: 8 << 20,
         };
-        let reads = vec![(Ticket(1), ReadOp::Changes { read: read.into(), is_bounded: true })];
+        let reads = vec![(Ticket(1), ReadOp::Changes { read: read.into(), is_bounded: true, since_ms: 0 })];
         StorageJob::Read { group: GROUP, reads, now_ms: 0, clock_ms: 0 }
     };
     worker.perform(watch());

@@ -10,14 +10,15 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::users::check_name_and_grants;
 use super::{
-    Issuer, NAME_BYTES_MAX, Privileges, RECORD_BYTES_MAX, RECORDS_BYTES_MAX, RECORDS_MAX, Residence, Role, User,
+    GrantTime, Grantee, Issuer, Logouts, NAME_BYTES_MAX, Privileges, RECORD_BYTES_MAX, RECORDS_BYTES_MAX, RECORDS_MAX,
+    Residence, Role, User,
 };
 use crate::codec::{Codec, Trailing, codec};
 use crate::error::Error;
 use crate::sorted::SortedSet;
 use crate::system::revoked::RevokedNames;
 use crate::system::{Identities, Identity, Members, TokenHash};
-use crate::wire::format::{FORMAT_WITH_FORKS, FORMAT_WITH_HOMES};
+use crate::wire::format::{FORMAT_WITH_FORKS, FORMAT_WITH_HOMES, FORMAT_WITH_LOGOUTS};
 
 /// A write has room for the largest record while it is below this size.
 const FULL_BYTES: usize = 64 << 10;
@@ -33,10 +34,14 @@ pub enum Record {
     RevokedCertificate(String),
     /// An identity provider.
     Issuer(Arc<Issuer>),
-    /// The name of a certificate that has the rights of a member, also on nodes that require an admission.
+    /// The name of a certificate that has the rights of a member.
     AdmittedNode(String),
     /// A bucket whose maximum size only an administrator of the cluster can change.
     BoundQuota(String),
+    /// The sessions that a user has logged out of.
+    Logouts(Arc<Logouts>),
+    /// The time at which a user, a role or an issuer last gained rights.
+    GrantTime(GrantTime),
 }
 
 /// The key of a [`Record`].
@@ -49,6 +54,8 @@ pub enum RecordName {
     Issuer(String),
     AdmittedNode(String),
     BoundQuota(String),
+    Logouts(String),
+    GrantTime(Grantee),
 }
 
 /// Changes of some records, which take effect together or not at all.
@@ -80,13 +87,13 @@ struct Edit {
 codec! {
     enum Record {
         0: User(user), 1: Role(role), 2: RevokedCertificate(name), 3: Issuer(issuer), 4: AdmittedNode(name),
-        5: BoundQuota(bucket),
+        5: BoundQuota(bucket), 6: Logouts(logouts), 7: GrantTime(time),
     }
 }
 codec! {
     enum RecordName {
         0: User(name), 1: Role(name), 2: RevokedCertificate(name), 3: Issuer(name), 4: AdmittedNode(name),
-        5: BoundQuota(bucket),
+        5: BoundQuota(bucket), 6: Logouts(user), 7: GrantTime(grantee),
     }
 }
 codec! { struct AccessChange { edits, enforces, names } }
@@ -121,6 +128,8 @@ impl Record {
             Record::Issuer(issuer) => RecordName::Issuer(issuer.name.clone()),
             Record::AdmittedNode(name) => RecordName::AdmittedNode(name.clone()),
             Record::BoundQuota(bucket) => RecordName::BoundQuota(bucket.clone()),
+            Record::Logouts(logouts) => RecordName::Logouts(logouts.user.clone()),
+            Record::GrantTime(time) => RecordName::GrantTime(time.grantee.clone()),
         }
     }
 
@@ -130,10 +139,11 @@ impl Record {
             Record::User(user) => user.validate()?,
             Record::Role(role) => check_name_and_grants(&role.name, &role.grants)?,
             Record::Issuer(issuer) => issuer.validate()?,
+            Record::Logouts(logouts) => logouts.validate()?,
             Record::RevokedCertificate(name) | Record::AdmittedNode(name) if name.len() > 4 * NAME_BYTES_MAX => {
                 return Err(Error::invalid("the name or the serial number of the certificate is too long"));
             }
-            Record::RevokedCertificate(_) | Record::AdmittedNode(_) | Record::BoundQuota(_) => {}
+            Record::RevokedCertificate(_) | Record::AdmittedNode(_) | Record::BoundQuota(_) | Record::GrantTime(_) => {}
         }
         // The home is added after this check, and the stored record must pass it again at each start.
         let home_bytes = if let Record::User(user) = self { user.residence.encoded_len() } else { 0 };
@@ -209,12 +219,14 @@ impl AccessChange {
 
     /// Returns the format that the cluster needs for it.
     pub(crate) fn format(&self) -> u16 {
-        let needs_homes = |edit: &Edit| match (&edit.name, &edit.record) {
-            (RecordName::User(_), Some(Record::User(user))) => user.stored_home().is_some(),
-            (RecordName::User(_) | RecordName::Role(_) | RecordName::RevokedCertificate(_), _) => false,
-            (RecordName::Issuer(_) | RecordName::AdmittedNode(_) | RecordName::BoundQuota(_), _) => true,
+        let of_edit = |edit: &Edit| match (&edit.name, &edit.record) {
+            (RecordName::User(_), Some(Record::User(user))) if user.stored_home().is_some() => FORMAT_WITH_HOMES,
+            (RecordName::User(_) | RecordName::Role(_) | RecordName::RevokedCertificate(_), _) => FORMAT_WITH_FORKS,
+            (RecordName::Issuer(_) | RecordName::AdmittedNode(_) | RecordName::BoundQuota(_), _) => FORMAT_WITH_HOMES,
+            (RecordName::Logouts(_) | RecordName::GrantTime(_), _) => FORMAT_WITH_LOGOUTS,
         };
-        if self.names.0.is_some() || self.edits.iter().any(needs_homes) { FORMAT_WITH_HOMES } else { FORMAT_WITH_FORKS }
+        let of_names = if self.names.0.is_some() { FORMAT_WITH_HOMES } else { FORMAT_WITH_FORKS };
+        self.edits.iter().map(of_edit).fold(of_names, u16::max)
     }
 
     /// Returns whether it changes nothing.
@@ -228,7 +240,6 @@ impl AccessChange {
     }
 
     /// Returns the name of each record, the hash that it must have, and its new content.
-    #[cfg(feature = "model")]
     pub(crate) fn edits(&self) -> impl Iterator<Item = (&RecordName, Option<u64>, Option<&Record>)> {
         self.edits.iter().map(|edit| (&edit.name, edit.former, edit.record.as_ref()))
     }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::BufMut;
 use imbl::{OrdMap, OrdSet};
 
-use super::{Issuer, Record, RecordName, Role, Secret, User};
+use super::{GrantTime, Grantee, Issuer, Logouts, Record, RecordName, Role, Secret, User};
 use crate::codec::{Codec, Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::IDENTITIES_BYTES_MAX;
@@ -32,6 +32,8 @@ pub struct Identities {
     issuers: OrdMap<Arc<str>, Arc<Issuer>>,
     admitted_nodes: OrdSet<Arc<str>>,
     bound_quotas: OrdSet<Arc<str>>,
+    logouts: OrdMap<Arc<str>, Arc<Logouts>>,
+    grant_times: OrdMap<Grantee, u64>,
     /// The names of former users. They are no records, and the store keeps them with the members.
     pub(in crate::system) revoked_names: Arc<RevokedNames>,
 }
@@ -124,12 +126,28 @@ impl Identities {
         self.bound_quotas.contains(bucket)
     }
 
+    /// See [`Record::Logouts`].
+    pub fn logouts_of(&self, user: &str) -> Option<&Arc<Logouts>> {
+        self.logouts.get(user)
+    }
+
+    pub fn logouts(&self) -> impl ExactSizeIterator<Item = &Arc<Logouts>> {
+        self.logouts.values()
+    }
+
+    pub(super) fn grant_time(&self, grantee: &Grantee) -> Option<u64> {
+        self.grant_times.get(grantee).copied()
+    }
+
     /// Returns all records. None depends on a later one.
     pub fn records(&self) -> impl Iterator<Item = Record> {
         let certificates = self.revoked_certificates.iter().map(|name| Record::RevokedCertificate(name.to_string()));
+        let grant_time = |(grantee, at_ms): (&Grantee, &u64)| GrantTime { grantee: grantee.clone(), at_ms: *at_ms };
         certificates
             .chain(self.admitted_nodes.iter().map(|name| Record::AdmittedNode(name.to_string())))
             .chain(self.bound_quotas.iter().map(|bucket| Record::BoundQuota(bucket.to_string())))
+            .chain(self.logouts().cloned().map(Record::Logouts))
+            .chain(self.grant_times.iter().map(grant_time).map(Record::GrantTime))
             .chain(self.roles().cloned().map(Record::Role))
             .chain(self.issuers().cloned().map(Record::Issuer))
             .chain(self.users().cloned().map(Record::User))
@@ -145,6 +163,10 @@ impl Identities {
             RecordName::Issuer(name) => self.issuer(name).cloned().map(Record::Issuer),
             RecordName::AdmittedNode(name) => self.is_admitted(name).then(|| Record::AdmittedNode(name.clone())),
             RecordName::BoundQuota(bucket) => self.is_quota_bound(bucket).then(|| Record::BoundQuota(bucket.clone())),
+            RecordName::Logouts(user) => self.logouts_of(user).cloned().map(Record::Logouts),
+            RecordName::GrantTime(grantee) => {
+                Some(Record::GrantTime(GrantTime { grantee: grantee.clone(), at_ms: self.grant_time(grantee)? }))
+            }
         }
     }
 
@@ -164,6 +186,8 @@ impl Identities {
             Record::Issuer(issuer) => drop(self.issuers.insert(issuer.name.as_str().into(), issuer)),
             Record::AdmittedNode(name) => drop(self.admitted_nodes.insert(name.into())),
             Record::BoundQuota(bucket) => drop(self.bound_quotas.insert(bucket.into())),
+            Record::Logouts(logouts) => drop(self.logouts.insert(logouts.user.as_str().into(), logouts)),
+            Record::GrantTime(time) => _ = self.grant_times.insert(time.grantee, time.at_ms),
         }
     }
 
@@ -181,6 +205,8 @@ impl Identities {
             Record::Issuer(issuer) => drop(self.issuers.remove(issuer.name.as_str())),
             Record::AdmittedNode(name) => drop(self.admitted_nodes.remove(name.as_str())),
             Record::BoundQuota(bucket) => drop(self.bound_quotas.remove(bucket.as_str())),
+            Record::Logouts(logouts) => drop(self.logouts.remove(logouts.user.as_str())),
+            Record::GrantTime(time) => _ = self.grant_times.remove(&time.grantee),
         }
         Some(record)
     }

@@ -3,6 +3,7 @@
 //!
 //! - `users` and `grants` have the stored records, and `directory` holds all of them;
 //! - `homes` says which buckets the clients of a user get, and `issuers` has the identity providers;
+//! - `logouts` has the sessions of the dashboard that were closed, and `grant_times` says since when a user may read;
 //! - `change` is the write that replaces some records;
 //! - `privileges` resolves the roles of a user, and `key_set` merges the ranges for one bucket;
 //! - `checks` decides whether these allow an operation, and `lock_queues` adds what the waiters of a lock need.
@@ -10,11 +11,13 @@
 mod change;
 mod checks;
 pub(super) mod directory;
+mod grant_times;
 mod grants;
 mod homes;
 mod issuers;
 mod key_set;
 mod lock_queues;
+mod logouts;
 mod privileges;
 #[cfg(test)]
 mod tests;
@@ -22,11 +25,13 @@ mod users;
 
 pub(super) use change::remembered;
 pub use change::{AccessChange, Record, RecordName};
+pub use grant_times::{GrantTime, Grantee};
 pub use grants::{Buckets, KeyGrant, Level};
 pub use homes::{CONSUL_BUCKET, ETCD_BUCKET, Home, Residence};
 pub use issuers::{ClaimRule, Issuer, KeySource};
 pub use key_set::KeySet;
 pub(crate) use lock_queues::is_place;
+pub use logouts::{Logouts, Session};
 pub use privileges::{BucketRights, Privileges};
 pub use users::{Channels, Role, Secret, SecretKind, User};
 

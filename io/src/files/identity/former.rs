@@ -4,6 +4,7 @@
 use std::path::Path;
 
 use super::log_owner::{LOG_OWNER_FILE, LogOwner};
+use super::member_keys::MEMBER_KEYS_FILE;
 use super::members::{MEMBERS_FILE, PEERS_FILE, load_members};
 use super::{ADDRESS_FILE, FoundingMember, IDENTITY_FILE, Identity, IdentityError, JOINING_FILE, Member, json_file};
 use crate::store::Engine;
@@ -67,7 +68,7 @@ impl FormerIdentity {
 /// Deletes all files that belong to the identity of a node. The caller deletes its log and its
 /// store.
 pub(crate) fn delete(data_dir: &Path, log_dir: &Path) -> Result<(), IdentityError> {
-    for file in [IDENTITY_FILE, PEERS_FILE, JOINING_FILE, MEMBERS_FILE, ADDRESS_FILE] {
+    for file in [IDENTITY_FILE, PEERS_FILE, MEMBER_KEYS_FILE, JOINING_FILE, MEMBERS_FILE, ADDRESS_FILE] {
         json_file::remove(&data_dir.join(file))?;
     }
     json_file::remove(&log_dir.join(LOG_OWNER_FILE))?;

@@ -11,6 +11,7 @@ pub(crate) mod fence;
 pub(crate) mod former;
 pub(crate) mod json_file;
 mod log_owner;
+pub(crate) mod member_keys;
 mod members;
 mod origin;
 
@@ -205,6 +206,7 @@ impl Identity {
         let own: Vec<&Member> = self.members.iter().filter(|member| member.id == self.node).collect();
         json_file::save(&data_dir.join(members::MEMBERS_FILE), &own)?;
         save_known_peers(data_dir, &KnownPeers::default())?;
+        member_keys::forget_pins(data_dir)?;
         Identity { epoch, continued_alone: true, awaits_id: false, ..self.clone() }.save(data_dir)
     }
 

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::member_keys::Pins;
 use crate::store::Engine;
 
 /// A member as the cluster knows it.
@@ -40,6 +41,8 @@ pub struct JoinedCluster {
     pub incarnation: u64,
     /// All members, including this one.
     pub members: Vec<Member>,
+    /// The public keys of the members, if they must prove themselves with them.
+    pub member_keys: Pins,
     /// What the node was before.
     pub past: BeforeJoin,
 }

@@ -10,6 +10,7 @@ use drey_tls::SecretSource;
 
 use super::startup::Startup;
 use super::{ConfigFile, Origins, Table};
+use crate::options::settings::Settings;
 use crate::{CommonArgs, StartArgs, TlsArgs};
 
 /// These values stand in for options that the file leaves open. No connection is made to the addresses.
@@ -40,7 +41,9 @@ pub(super) fn rehearse(file: &ConfigFile, table: &Table, machine: Machine) -> Re
         let files = std::mem::take(&mut common.tls).files();
         files.read_each().map_err(|error| error.to_string())?;
     }
-    let mut config = Startup::of(&args.clone().into(), &common).map_err(|failure| failure.reasons())?.config;
+    // The admission depends on the secret and the certificates, which options can give.
+    let settings = Settings { requires_admission: false, ..args.clone().into() };
+    let mut config = Startup::of(&settings, &common).map_err(|failure| failure.reasons())?.config;
     // The secret in this process's variables is not part of the file.
     config.cluster_secret = common.secret.cluster_secret_file.map(SecretSource::File);
     config.join = args.join;

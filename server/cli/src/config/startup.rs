@@ -40,7 +40,7 @@ impl Startup {
         let token =
             if args.join.is_empty() { common.token.token().unwrap_or_default() } else { common.token.token()? };
         let join_token = token.or_else(|| admin_token.clone());
-        AuthSettings { requires_admission: args.requires_admission, join_token }.install();
+        AuthSettings { join_token }.install();
         Ok(Startup { config, admin_token })
     }
 }
@@ -126,6 +126,7 @@ fn node_config(args: &Settings, common: &CommonArgs) -> Config {
         anonymous_clients: match (args.allow_anonymous, &args.admin_token_file) {
             (true, _) => AnonymousClients::Allowed,
             (false, Some(_)) => AnonymousClients::Refused,
+            (false, None) if args.anonymous_until_token => AnonymousClients::UntilFirstIdentity,
             (false, None) => AnonymousClients::IfLocal,
         },
         insecure: args.insecure,

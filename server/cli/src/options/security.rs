@@ -41,7 +41,7 @@ pub(super) fn options() -> [Arg; 6] {
         option(REQUIRE_ADMISSION, "DREY_REQUIRE_ADMISSION")
             .action(ArgAction::SetTrue)
             .value_parser(BoolishValueParser::new())
-            .help("Without a cluster secret, accept only the certificates of founders and of `drey admit` as members'"),
+            .help("Refuse to start if members would need neither the cluster secret nor an admitted certificate"),
     ]
 }
 

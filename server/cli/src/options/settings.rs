@@ -59,6 +59,8 @@ impl From<StartArgs> for Settings {
         let address = |key| args.value(key, address::parse);
         let port = |key| args.value(key, str::parse);
         let names = args.value("sentinel-names", str::parse).unwrap_or("mymaster".to_owned());
+        let for_redis = ["redis-advertise", "redis-cluster-advertise", "sentinel-advertise"].map(address);
+        let addresses = [Some(args.listen.clone()), args.advertise.clone()].into_iter().chain(for_redis).flatten();
         Settings {
             memory: args.memory(),
             max_script_time: args.value(MAX_SCRIPT_TIME, parse_script_time).unwrap_or(SCRIPT_TIME_DEFAULT),
@@ -83,6 +85,7 @@ impl From<StartArgs> for Settings {
                 login_ttl_ms: args.value(LOGIN_TTL, parse_login_ttl),
                 audited: args.value(AUDIT_WRITES, parse_buckets).unwrap_or_default(),
                 audited_reads: args.value(AUDIT_READS, parse_buckets).unwrap_or_default(),
+                addresses: addresses.collect(),
             },
             audit_log: args.value(AUDIT_LOG, str::parse),
             requires_admission: args.value(REQUIRE_ADMISSION, str::parse).unwrap_or(false),

@@ -98,7 +98,8 @@ pub struct StartArgs {
     pub log_format: LogFormat,
     /// Accept members without the cluster secret
     ///
-    /// Everyone who can connect to this node can then read, change and destroy all data.
+    /// Their links are not encrypted then. Until the cluster has a token, everyone who can connect to
+    /// this node can read, change and destroy all data.
     #[arg(long, env = "DREY_INSECURE", hide_env_values = true)]
     pub insecure: bool,
     /// With --tls-cert: serve clients without TLS as well, while they change over
@@ -108,10 +109,15 @@ pub struct StartArgs {
     pub allow_plaintext: bool,
     /// Serve clients without a token or certificate, too: they may use all buckets
     ///
-    /// Without this option, only a node on a loopback address or with --insecure serves them, until
-    /// the cluster has a token.
+    /// They keep these rights when the cluster has tokens, so use it only while you introduce those.
     #[arg(long, env = "DREY_ALLOW_ANONYMOUS", hide_env_values = true)]
     pub allow_anonymous: bool,
+    /// Serve clients without credentials until the cluster has a token
+    ///
+    /// A node on a loopback address or with --insecure does so anyway. Use it in a container whose
+    /// port only its own machine can reach.
+    #[arg(long, env = "DREY_ANONYMOUS_UNTIL_TOKEN", conflicts_with = "admin_token_file", hide_env_values = true)]
+    pub anonymous_until_token: bool,
     /// File with the token of the first administrator, for a new cluster
     #[arg(
         long,

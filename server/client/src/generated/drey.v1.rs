@@ -2053,6 +2053,17 @@ pub struct JoinResponse {
     /// The node had joined before this call.
     #[prost(bool, tag = "6")]
     pub already_member: bool,
+    /// The keys with which the members prove themselves on links without TLS. Empty if they need not.
+    #[prost(message, repeated, tag = "7")]
+    pub member_keys: ::prost::alloc::vec::Vec<MemberKey>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemberKey {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// An Ed25519 public key.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
 }
 /// A member of `cluster` sends this to a standalone node.
 ///

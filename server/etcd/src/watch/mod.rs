@@ -217,11 +217,14 @@ impl WatchStream {
             start => requests::version(start),
         };
         let counted = self.count_watchers(self.slots.len() + 1);
-        let reader = match counted.and_then(|()| self.context.keyspace().watch_in_stream(range, from, request.prev_kv))
-        {
-            Ok(reader) => reader,
-            Err(error) => return Ok(Err(format!("drey: {error}"))),
-        };
+        let mut reader =
+            match counted.and_then(|()| self.context.keyspace().watch_in_stream(range, from, request.prev_kv)) {
+                Ok(reader) => reader,
+                Err(error) => return Ok(Err(format!("drey: {error}"))),
+            };
+        if request.start_revision != 0 {
+            reader.check_start();
+        }
         let id = if request.watch_id == 0 { self.take_id() } else { request.watch_id };
         self.launch(Watcher::new(id, reader, &request));
         Ok(Ok(id))

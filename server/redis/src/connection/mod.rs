@@ -262,6 +262,7 @@ async fn run(
     pending: &ParsedRequests,
     memory: &mut RequestMemory,
 ) -> bool {
+    call.await_access_rules().await;
     let requests = pending.requests();
     connection.shared.clients.count_commands(requests.len());
     let mut rest = requests.as_slice();

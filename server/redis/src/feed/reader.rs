@@ -162,7 +162,7 @@ impl Reader {
                 with_previous,
                 bytes_max,
             };
-            match self.ask(mode, ReadOp::Changes { read: Box::new(read), is_bounded: true }).await? {
+            match self.ask(mode, ReadOp::Changes { read: Box::new(read), is_bounded: true, since_ms: 0 }).await? {
                 // A listener that needs them has come during the wait.
                 Reply::Changes(_) if wants_previous() && !with_previous => {}
                 Reply::Changes(changes) => return Ok(changes),

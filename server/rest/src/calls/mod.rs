@@ -9,6 +9,7 @@ pub(crate) mod descriptions;
 pub(crate) mod history;
 pub(crate) mod keys;
 pub(crate) mod live;
+pub(crate) mod login;
 pub(crate) mod metrics;
 pub(crate) mod node;
 pub(crate) mod overview;

@@ -2,6 +2,7 @@
 
 import { connection } from "./parts/api.js";
 import { caller, loadCaller, logOut } from "./parts/caller.js";
+import { dialog } from "./parts/dialog.js";
 import { h, icon, render } from "./parts/dom.js";
 import { onKey, showKeys } from "./parts/keyboard.js";
 import { errorMessage } from "./parts/problem.js";
@@ -65,7 +66,15 @@ function showHeader() {
     location.reload();
   };
   const leave = async () => {
-    await logOut();
+    try {
+      await logOut();
+    } catch (error) {
+      const text = "This browser has forgotten the session. A copy of it would stay valid until it expires.";
+      await dialog({
+        title: "The cluster has not stored the logout",
+        fields: [h("p", {}, text), h("p", { class: "problem" }, errorMessage(error))],
+      });
+    }
     location.reload();
   };
   render(

@@ -22,7 +22,7 @@ use drey_tls::internal::Login;
 use http::{HeaderMap, HeaderValue, header};
 
 use super::issuers::verification::{self, UNKNOWN_KEY};
-use super::logins::has_ended;
+use super::logins::{session_id, token_in_session};
 use super::principal::Principal;
 use super::rights::{NO_ADMINISTRATOR_YET, NOT_KNOWN_YET, ONLY_REDIS, Rights};
 use crate::ownership::KnownSessions;
@@ -56,6 +56,8 @@ pub(super) struct CallerState {
     pub(super) token: RefCell<Option<Vec<u8>>>,
     /// The login that its request has shown, and until when further requests may use that.
     pub(super) login: Option<(Login, Cell<u64>)>,
+    /// The id of the dashboard's session that its request has shown.
+    pub(super) session_id: Option<u64>,
     /// The rights, with the number of rule changes at which they were determined.
     pub(super) cached_rights: RefCell<Option<(u64, Rights)>>,
     /// Whether any request of the connection was served, whatever its token.
@@ -134,6 +136,7 @@ impl CallerState {
             checks_commands: Cell::new(false),
             token: RefCell::default(),
             login: None,
+            session_id: None,
             was_served: Rc::default(),
             first_login: Rc::default(),
             cached_rights: RefCell::default(),
@@ -143,11 +146,10 @@ impl CallerState {
     }
 
     /// Returns false if its login has expired. As in etcd, that ends no stream which has begun before.
-    fn extend_login(&self, shown: &HeaderValue) -> bool {
+    fn extend_login(&self) -> bool {
         let Some((login, until_ms)) = &self.login else { return true };
         let now_ms = runtime::now().wall_ms;
         now_ms < until_ms.replace(login.expires_ms.max(now_ms.saturating_add(login.idle_ms)))
-            && !has_ended(login, bearer(shown.as_bytes()).unwrap_or_default())
     }
 }
 
@@ -190,16 +192,18 @@ impl Caller {
         let Some(shown) = headers.get(header::AUTHORIZATION) else { return self.clone() };
         let mut last = self.0.last_request.borrow_mut();
         match &*last {
-            Some((header, caller)) if header == shown && caller.0.extend_login(shown) => caller.clone(),
+            Some((header, caller)) if header == shown && caller.0.extend_login() => caller.clone(),
             _ => {
                 let token = bearer(shown.as_bytes()).unwrap_or_default();
-                let login = Login::parse(token)
-                    .filter(|login| runtime::now().wall_ms < login.expires_ms && !has_ended(login, token));
+                let login = Login::parse(token).filter(|login| runtime::now().wall_ms < login.expires_ms);
+                let of_issuer = token_in_session(token);
+                let is_session = of_issuer.is_some() || login.as_ref().is_some_and(|login| login.idle_ms == 0);
                 let until_ms = login.as_ref().map(|login| Cell::new(login.expires_ms));
                 let caller = Caller(Rc::new(CallerState {
                     certificate: self.0.certificate.clone(),
                     spiffe_id: self.0.spiffe_id.clone(),
-                    token: Some(token.to_vec()).into(),
+                    token: Some(of_issuer.unwrap_or(token).to_vec()).into(),
+                    session_id: is_session.then(|| session_id(token)),
                     login: login.zip(until_ms),
                     was_served: Rc::clone(&self.0.was_served),
                     first_login: Rc::clone(&self.0.first_login),
@@ -395,6 +399,14 @@ impl Caller {
             Rights::Status => Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
             _ => self.authenticate(rules),
         }
+    }
+
+    /// Fails if the caller may only see the state of the node, because that does not know its rights yet.
+    pub(crate) fn check_rights_are_known(&self, rules: &AccessRules) -> Result<(), Error> {
+        if !rules.is_certain && matches!(self.rights(rules), Rights::Status) {
+            return Err(Error::NotReady(NOT_KNOWN_YET.to_owned()));
+        }
+        Ok(())
     }
 
     /// Returns the sessions that the caller has used on this connection.

@@ -9,7 +9,7 @@ use drey_core::internal::access::AccessChange;
 use drey_core::internal::{Command, Operation, Reply, Write};
 use drey_core::name::BucketName;
 use drey_core::system::{Identities, Members};
-use drey_core::wire::format::FORMAT_WITH_HOMES;
+use drey_core::wire::format::{FORMAT_WITH_HOMES, FORMAT_WITH_LOGOUTS};
 use drey_io::internal::LastUses;
 use drey_io::runtime;
 use futures_lite::future;
@@ -66,6 +66,9 @@ impl<B: Backend> Administration<'_, B> {
             }
             if members.format() >= FORMAT_WITH_HOMES {
                 self.note_users_without_certificates(members.identities(), &mut change).await;
+            }
+            if members.format() >= FORMAT_WITH_LOGOUTS {
+                change.note_grant_times(members.identities(), runtime::now().wall_ms);
             }
             let is_first = change.enforces && members.identities().is_empty();
             match self.store_access(action, Write::ChangeAccess(change.into()), began, is_first).await {

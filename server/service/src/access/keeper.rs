@@ -7,7 +7,6 @@ use drey_core::Error;
 use drey_core::internal::access::{AccessChange, Record};
 use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
-use drey_core::system::Identities;
 use drey_core::wire::format::FORMAT_WITH_HOMES;
 use drey_io::NodeHandle;
 use drey_io::calls::Ask;
@@ -52,22 +51,19 @@ fn store_admissions(node: &NodeHandle) {
         return;
     }
     let action = format!("admit the certificates of members: {}", names.join(", "));
-    let stored = store(node, &action, |identities, change| {
-        names.iter().for_each(|name| change.put(identities, Record::AdmittedNode(name.clone())));
+    let members = members(node);
+    let stored = store(node, &action, |change| {
+        names.iter().for_each(|name| change.put(members.identities(), Record::AdmittedNode(name.clone())));
     });
     if let Err(error) = stored {
         tracing::debug!(%error, "cannot store the certificates of members yet");
     }
 }
 
-/// Stores the change that `plan` computes from the records that this node knows. It fails if those are out of date.
-pub(super) fn store(
-    node: &NodeHandle,
-    action: &str,
-    plan: impl FnOnce(&Identities, &mut AccessChange),
-) -> Result<(), Error> {
+/// Stores the change that `plan` makes. It fails if the records that the plan has read are out of date.
+pub(super) fn store(node: &NodeHandle, action: &str, plan: impl FnOnce(&mut AccessChange)) -> Result<(), Error> {
     let mut change = AccessChange::default();
-    plan(members(node).identities(), &mut change);
+    plan(&mut change);
     if change.is_empty() {
         return Ok(());
     }

@@ -1,33 +1,58 @@
-//! Exchanges a token for a [`Login`], which expires: for etcd's API, and for the cookie of the dashboard.
+//! Exchanges a token for a [`Login`], which expires: for etcd's API, and for the sessions of the dashboard. The cluster
+//! stores only the sessions that were logged out of.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use drey_core::Error;
-use drey_core::internal::access::User;
-use drey_core::internal::sorted::SortedSet;
-use drey_core::system::TokenHash;
+use drey_core::internal::access::{Logouts, Record, RecordName, Session, User};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
-use drey_io::runtime;
+use drey_io::{AccessRules, runtime};
 use drey_tls::hash_token;
-use drey_tls::internal::Login;
+use drey_tls::internal::{Login, random_bytes};
 
 use super::AccessSettings;
 use super::users::no_token;
-use crate::{Backend, Call, audit};
+use crate::{Backend, Call, Caller, audit};
 
 /// The default of etcd's `--auth-token-ttl`.
 const ETCD_LOGIN_MS: u64 = 300_000;
 /// The length of a session of the dashboard.
 const SESSION_MS: u64 = 3_600_000;
-const ENDED_SESSIONS_MAX: usize = 4_096;
+/// The most users with logouts that have not expired. Their records must leave room for those of administrators.
+const USERS_WITH_LOGOUTS_MAX: usize = 4_096;
+/// The most expired records that one logout removes.
+const REMOVED_MAX: usize = 64;
+/// An issuer's token has no stored secret that could seal it. Its session is this prefix, a random number, a dot and
+/// the token, so that a logout does not end the token itself.
+const ISSUER_SESSION_PREFIX: &str = "drey_session_";
 
-/// The sessions that were logged out of, in the order of their expiry.
-static ENDED_SESSIONS: Mutex<SortedSet<(u64, TokenHash)>> = Mutex::new(SortedSet::new());
+/// Returns the issuer's token in a session.
+pub(super) fn token_in_session(shown: &[u8]) -> Option<&[u8]> {
+    shown.strip_prefix(ISSUER_SESSION_PREFIX.as_bytes())?.splitn(2, |byte| *byte == b'.').nth(1)
+}
 
-/// Returns whether somebody has logged out of a session in this process. `text` is the form in which it is sent.
-pub(super) fn has_ended(login: &Login, text: &[u8]) -> bool {
-    login.idle_ms == 0
-        && ENDED_SESSIONS.lock().unwrap_or_else(PoisonError::into_inner).contains(&(login.expires_ms, hash_token(text)))
+/// Returns the [`Session::id`] of the text in which a session is sent.
+pub(super) fn session_id(shown: &[u8]) -> u64 {
+    u64::from_le_bytes(*hash_token(shown).first_chunk().expect("a hash has more than eight bytes"))
+}
+
+impl Caller {
+    /// Returns whether the request has shown a session of the dashboard, valid or not.
+    #[doc(hidden)]
+    pub fn has_session(&self) -> bool {
+        self.0.session_id.is_some()
+    }
+
+    fn session(&self, user: &User) -> Option<Session> {
+        let of_login = self.0.login.as_ref().map(|(login, _)| login.expires_ms);
+        Some(Session { id: self.0.session_id?, expires_ms: of_login.or(user.expires_ms)? })
+    }
+
+    /// Returns whether the caller has shown a session that its user has logged out of.
+    pub(super) fn has_logged_out(&self, rules: &AccessRules, user: &User) -> bool {
+        let logouts = rules.identities().logouts_of(&user.name);
+        self.session(user).zip(logouts).is_some_and(|(session, logouts)| logouts.contains(session))
+    }
 }
 
 #[doc(hidden)]
@@ -43,20 +68,41 @@ impl<B: Backend> Call<B> {
 
     /// Returns a session of the dashboard for a token. No use extends it.
     pub fn issue_session(&self, token: &str) -> Result<String, Error> {
-        self.issue(&*self.check_login(token)?, token, self.login_ttl_ms().unwrap_or(SESSION_MS), 0)
+        let user = self.check_login(token)?;
+        if user.secrets.is_empty() {
+            let number = u64::from_le_bytes(random_bytes().map_err(no_token)?);
+            return Ok(format!("{ISSUER_SESSION_PREFIX}{number:x}.{token}"));
+        }
+        self.issue(&user, token, self.login_ttl_ms().unwrap_or(SESSION_MS), 0)
     }
 
-    /// Makes this node refuse the caller's session from now on. `session` is what the caller has shown.
-    pub fn end_session(&self, session: &[u8]) {
-        let Some(login) = Login::parse(session) else { return };
-        if self.privileges().is_none_or(|it| it.user.secrets.iter().all(|secret| login.open(&secret.hash).is_none())) {
-            return;
-        }
-        let mut ended = ENDED_SESSIONS.lock().unwrap_or_else(PoisonError::into_inner);
-        ended.insert((login.expires_ms, hash_token(session)));
-        if ended.len() > ENDED_SESSIONS_MAX {
-            ended.pop_first();
-        }
+    /// Makes all nodes refuse the caller's session from now on, if it has a valid one.
+    pub async fn end_session(&self) -> Result<(), Error> {
+        // This fails while the node cannot tell whether the session is valid.
+        self.permissions()?;
+        let Some(privileges) = self.privileges() else { return Ok(()) };
+        let Some(session) = self.caller().session(&privileges.user) else { return Ok(()) };
+        let name = &privileges.user.name;
+        let administration = self.administration_of_own_session();
+        let stored = administration.change_access("log out", async |identities, change| {
+            let now_ms = runtime::now().wall_ms;
+            let expired = identities.logouts().filter(|other| other.expires_ms() <= now_ms && other.user != *name);
+            for other in expired.take(REMOVED_MAX) {
+                change.remove(identities, RecordName::Logouts(other.user.clone()));
+            }
+            let former = identities.logouts_of(name);
+            if former.is_none() && change.is_empty() && identities.logouts().len() >= USERS_WITH_LOGOUTS_MAX {
+                return Err(Error::QuotaExceeded(format!(
+                    "the cluster remembers the logouts of at most {USERS_WITH_LOGOUTS_MAX} users, until their sessions \
+                     expire"
+                )));
+            }
+            let mut logouts = former.map_or_else(|| Logouts::new(name.clone()), |former| Logouts::clone(former));
+            logouts.add(session);
+            change.put(identities, Record::Logouts(logouts.into()));
+            Ok(())
+        });
+        stored.await
     }
 
     fn issue(&self, user: &User, token: &str, ttl_ms: u64, idle_ms: u64) -> Result<String, Error> {

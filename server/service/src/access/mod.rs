@@ -4,6 +4,7 @@
 //!   may do;
 //! - [`issuers`] accepts the JSON Web Tokens of identity providers;
 //! - `passwords` turns a password into its token and limits guesses, and `logins` issues tokens that expire;
+//! - `past` hides earlier values that no operator has asked to keep;
 //! - `changes` stores new users and roles for all protocols. [`users`] and [`roles`] have drey's own calls on them, and
 //!   [`acl`] translates the rules of Redis;
 //! - `homes`, [`bound_quotas`] and [`admissions`] have the calls on the other records, and `keeper` is the thread that
@@ -19,6 +20,7 @@ pub mod issuers;
 mod keeper;
 pub(crate) mod logins;
 mod passwords;
+mod past;
 mod principal;
 mod rights;
 pub mod roles;
@@ -29,7 +31,7 @@ use drey_core::internal::access::Buckets;
 use crate::{Budgets, Client};
 pub use keeper::Keeper;
 
-/// The settings of a node for logins and for its audit log.
+/// The settings of a node for logins, for its audit log, and for the names that it answers to.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessSettings {
     /// `--login-ttl`.
@@ -38,6 +40,8 @@ pub struct AccessSettings {
     pub audited: Vec<Buckets>,
     /// `--audit-reads`.
     pub audited_reads: Vec<Buckets>,
+    /// `--listen`, and all addresses that the node advertises.
+    pub addresses: Vec<String>,
 }
 
 impl AccessSettings {

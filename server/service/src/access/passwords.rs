@@ -4,6 +4,7 @@
 //! the passwords that were right, so that further logins are quick. All attempts of an address for a user take turns,
 //! and a wrong one delays the next. A right password must wait for its turn too, or its quick reply would give it away.
 //! A wrong password that the address has sent before is no new guess, so it is refused at once and delays nobody.
+//! A name that no user has is treated in the same way, so that the time of a refusal does not tell which names exist.
 
 use std::collections::{HashSet, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
@@ -169,7 +170,8 @@ impl<B: Backend> Call<B> {
             Box::pin(self.await_key_of(secret)).await;
             return Ok(None);
         }
-        let Some(user) = str::from_utf8(name).ok().and_then(|name| identities.user(name)) else { return Ok(None) };
+        let name = String::from_utf8_lossy(name);
+        let user = &identities.user(&name).cloned().unwrap_or_else(|| User::new(name.into_owned(), 0).into());
         if user.secrets.iter().any(|secret| secret.kind == SecretKind::AnyPassword) {
             return Ok(Some(token_without_password(user)));
         }
@@ -212,6 +214,8 @@ impl<B: Backend> Call<B> {
         } else {
             queue.wrong_guesses.fetch_add(1, Relaxed);
             locked(&logins).remember_wrong(guess);
+            // Only the passwords of users need a slow hash.
+            runtime::sleep(next_turn.saturating_duration_since(Instant::now())).await;
         }
         Ok(token)
     }

@@ -22,6 +22,8 @@ pub(super) struct Principal {
     pub privileges: Arc<Privileges>,
     /// The end of the user, its secret or its session, whichever comes first.
     expires_ms: Option<u64>,
+    /// When its secret or its issuer's token was made. 0 for a certificate.
+    pub issued_ms: u64,
     last_use_ms: Arc<AtomicU64>,
     /// Its rights in the bucket that it has used last.
     last_bucket: RefCell<Option<(String, Arc<BucketRights>)>>,
@@ -41,16 +43,18 @@ impl Principal {
                 .into_iter()
                 .flatten()
                 .min(),
+            issued_ms: secret.map_or(0, |secret| secret.created_ms),
             last_use_ms: rules.last_uses().place(secret.map_or(user.owner.number(), Secret::id)),
             last_bucket: RefCell::default(),
         }
     }
 
     /// Returns the holder of an issuer's token. The cluster does not store such a user, nor when it was last seen.
-    pub(super) fn of_issuer(rules: &AccessRules, user: &Arc<User>) -> Principal {
+    pub(super) fn of_issuer(rules: &AccessRules, user: &Arc<User>, issued_ms: u64) -> Principal {
         Principal {
             privileges: Privileges::of(user, rules.identities()).into(),
             expires_ms: user.expires_ms,
+            issued_ms,
             last_use_ms: Arc::default(),
             last_bucket: RefCell::default(),
         }

@@ -21,7 +21,7 @@ pub(super) enum Rights {
     Buckets,
     /// Those of its identity.
     Identity(Rc<Principal>),
-    /// The state of the node, which members ask each other for when they have no majority. Whether
+    /// The state of the node, which members and operators ask for when there is no majority. Whether
     /// there are more is not known yet.
     Status,
     /// None, for this reason.
@@ -35,11 +35,14 @@ const UNKNOWN_TOKEN: &str = "the token is unknown or revoked";
 const UNKNOWN_NAME: &str = "the name in the certificate has no rights here: `drey token create NAME --certificate` gives \
                             it some";
 const EXPIRED: &str = "the token has expired";
+const LOGGED_OUT: &str = "the user has logged out of this session";
+const UNKNOWN_SERVER: &str = "the certificate is that of a server, and has no rights here: `drey admit NAME` gives it \
+                              those of a member, and `drey token create NAME --certificate` those of a client";
 const DISABLED: &str = "the identity is disabled";
 const REVOKED_CERTIFICATE: &str = "the certificate is revoked";
 pub(super) const ONLY_REDIS: &str =
     "the identity has rules for the commands of Redis, so it can use only that protocol";
-pub(super) const NOT_KNOWN_YET: &str = "it does not know yet who may use the cluster";
+pub(super) const NOT_KNOWN_YET: &str = "it does not know yet who may use the cluster, and learns that from a quorum";
 pub(super) const NO_ADMINISTRATOR_YET: &str = "the cluster has no administrator yet";
 impl Caller {
     pub(super) fn rights(&self, rules: &AccessRules) -> Rights {
@@ -54,15 +57,16 @@ impl Caller {
         }
         let rights = self.determine_rights(rules);
         // Do not cache rights that are not certain yet.
-        if rules.is_certain && !matches!(rights, Rights::Status | Rights::None(NOT_YET_VALID)) {
+        if rules.is_certain && !matches!(rights, Rights::Status | Rights::None(NOT_YET_VALID | UNKNOWN_SERVER)) {
             *self.0.cached_rights.borrow_mut() = Some((rules.changes, rights.clone()));
         }
         rights
     }
 
-    fn rights_of(&self, principal: Principal) -> Rights {
+    fn rights_of(&self, rules: &AccessRules, principal: Principal) -> Rights {
         match principal.user() {
             _ if principal.is_expired() => Rights::None(EXPIRED),
+            user if self.has_logged_out(rules, user) => Rights::None(LOGGED_OUT),
             user if !user.is_enabled => Rights::None(DISABLED),
             user if user.commands.is_some() && !self.0.checks_commands.get() => Rights::None(ONLY_REDIS),
             _ => Rights::Identity(Rc::new(principal)),
@@ -88,6 +92,11 @@ impl Caller {
         Some(self.0.spiffe_id.as_deref().unwrap_or(name)).filter(|name| !rules.admits(name))
     }
 
+    fn is_unknown_server(&self, rules: &AccessRules) -> bool {
+        self.missing_admission(rules).is_some()
+            && self.certificate_name(rules).is_none_or(|name| rules.identities().user(name).is_none())
+    }
+
     /// Returns the name that the caller's certificate stands for. A SPIFFE ID counts if it has or had an identity, or
     /// if the certificate has no other name.
     pub(super) fn certificate_name(&self, rules: &AccessRules) -> Option<&str> {
@@ -100,8 +109,12 @@ impl Caller {
 
     /// Returns the rights of the caller's token, if that is a JSON Web Token of one of the cluster's issuers.
     fn rights_from_issuer(&self, rules: &AccessRules) -> Option<Rights> {
-        Some(match verification::verify(rules, self.0.token.borrow().as_ref()?)? {
-            Ok(user) => self.rights_of(Principal::of_issuer(rules, &user)),
+        let token = self.0.token.borrow();
+        let token = token.as_ref()?;
+        Some(match verification::verify(rules, token)? {
+            Ok(user) => {
+                self.rights_of(rules, Principal::of_issuer(rules, &user, verification::issued_ms(rules, token)))
+            }
             Err(why) => Rights::None(why),
         })
     }
@@ -138,12 +151,18 @@ impl Caller {
         }
         if !rules.is_certain {
             // A token may have been revoked, or created, while this node was away.
-            return if rules.allows_anonymous { Rights::Buckets } else { Rights::None(NOT_KNOWN_YET) };
+            let may_be_served = rules.may_be_open || (rules.knows_no_identity && certificate.is_some());
+            return match (rules.allows_anonymous, may_be_served) {
+                (true, _) => Rights::Buckets,
+                (false, true) => Rights::Status,
+                (false, false) => Rights::None(NOT_KNOWN_YET),
+            };
         }
         if rules.awaits_administrator {
             return Rights::None(NO_ADMINISTRATOR_YET);
         }
         let anonymous = if rules.requires_proof { Rights::Buckets } else { Rights::All };
+        let needs_credentials = !rules.allows_anonymous || (rules.requires_certificates && !rules.is_always_open);
         let holder = self.token_holder(rules);
         if holder.is_none()
             && let Some(rights) = self.rights_from_issuer(rules)
@@ -151,15 +170,19 @@ impl Caller {
             return rights;
         }
         match (holder, certificate) {
-            (Some(principal), _) => self.rights_of(principal),
+            (Some(principal), _) => self.rights_of(rules, principal),
             // A cluster without identities accepts any token, as Redis accepts any password for its default user. A
             // client of Redis has a token only if that was valid, and must not gain rights by losing its user.
             _ if self.has_token() && (!identities.is_empty() || self.0.checks_commands.get()) => {
                 Rights::None(UNKNOWN_TOKEN)
             }
+            // The authority may also sign servers that have nothing to do with the cluster.
+            (_, Some(_)) if identities.is_empty() && needs_credentials && self.is_unknown_server(rules) => {
+                Rights::None(UNKNOWN_SERVER)
+            }
             (_, Some(_)) if identities.is_empty() => Rights::Buckets,
             (_, Some(name)) => match identities.user(name) {
-                Some(user) if user.by_certificate => self.rights_of(Principal::new(rules, user, None, None)),
+                Some(user) if user.by_certificate => self.rights_of(rules, Principal::new(rules, user, None, None)),
                 _ if rules.allows_anonymous => Rights::Buckets,
                 // An identity with a token must use its token.
                 Some(_) => Rights::None(NO_TOKEN),

@@ -31,9 +31,8 @@ use crate::{Backend, Budgets, Call};
 use drey_core::printable::printable;
 
 /// What the members do that have missed the first identity, and what an operator can do about it.
-pub const UNCONFIRMED: &str = "until they catch up, they may serve callers without credentials. Keep clients away from \
-                               them until `drey cluster` shows them as up to date, or restart them with \
-                               --admin-token-file";
+pub const UNCONFIRMED: &str = "a member that is down refuses clients after its start, until it has caught up. One that \
+                               runs without a quorum may still answer local reads without credentials: restart it";
 
 pub(super) fn no_token(error: impl std::fmt::Display) -> Error {
     Error::NotReady(format!("no token can be made: {error}"))

@@ -48,7 +48,7 @@ pub struct Client {
     pub(super) budgets: Arc<Budgets>,
     pub(super) counts: Arc<Counts>,
     pub(crate) number: u64,
-    cors_origins: Arc<[String]>,
+    web_names: Arc<super::WebNames>,
     /// Whom the connection counts for: the identity that it has shown last.
     tenant: Cell<Tenant>,
     /// The time of the tenant on this executor.
@@ -76,12 +76,17 @@ pub fn connect_deferred(budgets: &Arc<Budgets>, deferred: Option<Admission>) -> 
 }
 
 impl Client {
-    pub(super) fn new(budgets: Arc<Budgets>, counts: Arc<Counts>, number: u64, cors_origins: Arc<[String]>) -> Client {
+    pub(super) fn new(
+        budgets: Arc<Budgets>,
+        counts: Arc<Counts>,
+        number: u64,
+        web_names: Arc<super::WebNames>,
+    ) -> Client {
         Client {
             budgets,
             counts,
             number,
-            cors_origins,
+            web_names,
             tenant: Cell::new(Tenant::Everybody),
             slice: RefCell::new(None),
             place: RefCell::new(Ok(None)),
@@ -108,7 +113,12 @@ impl Client {
 
     /// Returns the origins of the web pages that may call the node from a browser.
     pub fn cors_origins(&self) -> &[String] {
-        &self.cors_origins
+        &self.web_names.origins
+    }
+
+    /// Returns the host names that `--allow-host` admits.
+    pub fn allowed_hosts(&self) -> &[String] {
+        &self.web_names.hosts
     }
 
     pub(crate) fn budgets(&self) -> &Budgets {

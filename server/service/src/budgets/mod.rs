@@ -112,12 +112,19 @@ pub struct Budgets {
     closed: AtomicU64,
 }
 
+/// The values of `--cors-origin` and `--allow-host`.
+#[derive(Debug, Default)]
+struct WebNames {
+    origins: Vec<String>,
+    hosts: Vec<String>,
+}
+
 #[derive(Debug, Default)]
 struct Clients {
     connected: SortedMap<u64, Connected>,
     last: u64,
-    /// The allowed origins of web pages, for clients that connect from now on.
-    cors_origins: Arc<[String]>,
+    /// The names for clients that connect from now on.
+    web_names: Arc<WebNames>,
     /// The highest use of each limit by a single client, with the time of the survey.
     maxima: Option<(u64, Maxima)>,
 }
@@ -204,7 +211,7 @@ impl Budgets {
     }
 
     /// Changes all limits, also for connected clients. A lower limit applies once the excess was
-    /// returned. Changed origins of web pages apply to new connections.
+    /// returned. Changed origins and host names apply to new connections.
     pub fn change(&self, settings: &Settings) {
         self.limits.change_within(settings, self.memory);
         let limits = &self.limits;
@@ -215,7 +222,8 @@ impl Budgets {
         self.limit_of(Resource::Calls).set_within(calls / 4 * 3, self.memory.calls() / 4 * 3);
         self.all_shares().iter().for_each(|share| share.resize());
         let mut clients = self.clients();
-        clients.cors_origins = settings.cors_origins.clone().into();
+        clients.web_names =
+            WebNames { origins: settings.cors_origins.clone(), hosts: settings.allowed_hosts.clone() }.into();
         clients.connected.values().for_each(|client| client.counts.resize(limits));
     }
 
@@ -225,12 +233,12 @@ impl Budgets {
         let share = self.share(Tenant::Everybody);
         let mut clients = self.clients();
         let counts = Arc::new(Counts::new(&self.limits, share));
-        let cors_origins = Arc::clone(&clients.cors_origins);
+        let web_names = Arc::clone(&clients.web_names);
         clients.last += 1;
         let number = clients.last;
         let connected = Connected { counts: Arc::clone(&counts), check: StallCheck::default(), close: Some(close) };
         clients.connected.insert(number, connected);
-        (Rc::new(Client::new(Arc::clone(self), counts, number, cors_origins)), closed)
+        (Rc::new(Client::new(Arc::clone(self), counts, number, web_names)), closed)
     }
 
     pub(crate) fn disconnect(&self, number: u64) {

@@ -61,6 +61,18 @@ pub struct Settings {
         hide_env_values = true
     )]
     pub cors_origins: Vec<String>,
+    /// Further host names under which HTTP clients without credentials reach the node, such as *.example.com
+    ///
+    /// Addresses, advertised names, names without a dot, and those that end in .internal, .local, .localhost or .svc
+    /// need no entry.
+    #[arg(
+        long = "allow-host",
+        env = "DREY_ALLOW_HOST",
+        value_name = "HOST",
+        value_delimiter = ',',
+        hide_env_values = true
+    )]
+    pub allowed_hosts: Vec<String>,
 }
 
 impl Default for Settings {
@@ -78,6 +90,7 @@ impl Default for Settings {
             max_reply_memory_per_client: 64 << 20,
             max_reply_size: 64 << 20,
             cors_origins: Vec::new(),
+            allowed_hosts: Vec::new(),
         }
     }
 }

@@ -1,20 +1,40 @@
 //! Checks who makes a call and what they may do. Refusals go to the audit log.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drey_core::Error;
 use drey_core::internal::Operation;
 use drey_core::internal::access::{BucketRights, Privileges};
 use drey_core::name::BucketName;
 use drey_core::system::Permission;
-use drey_io::OtherMember;
 use drey_io::metrics::label_of;
+use drey_io::{OtherMember, runtime};
 use http::{HeaderMap, HeaderValue, header};
 
 use super::Call;
+use crate::access::AccessSettings;
 use crate::{Backend, Permissions, audit};
 
+/// For this time after its start, a node lets calls wait until it knows whether they need credentials.
+const CATCHES_UP_WITHIN: Duration = Duration::from_secs(5);
+const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
+
 impl<B: Backend> Call<B> {
+    /// Waits while a node that has just started asks a quorum whether its cluster still has no identities. The clients
+    /// of such a cluster expect to be served at once, and few of them would try again.
+    #[doc(hidden)]
+    pub async fn await_access_rules(&self) {
+        let is_asking = || {
+            let rules = self.backend.access();
+            let is_starting = |node| drey_io::internal::uptime(node) < CATCHES_UP_WITHIN;
+            !rules.is_certain && rules.knows_no_identity && self.backend.node().is_ok_and(is_starting)
+        };
+        while is_asking() {
+            Box::pin(runtime::sleep(CATCH_UP_CHECK_INTERVAL)).await;
+        }
+    }
+
     /// Returns whether the node serves everybody.
     pub fn is_open(&self) -> bool {
         self.backend.access().is_open()
@@ -54,12 +74,22 @@ impl<B: Backend> Call<B> {
         Ok(caller.permissions(&rules))
     }
 
-    /// Returns whether the host name in a browser's request is trustworthy. Anybody can own a
-    /// domain that resolves to this node, but not have a certificate for it, nor a token.
+    /// Returns whether the host name of a request needs no check. Anybody can own a
+    /// domain that resolves to this node, but not have a certificate for it, nor a valid token.
     pub fn is_host_trusted(&self) -> bool {
         let rules = self.backend.access();
-        let needs_token = self.caller.has_token() || !rules.allows_anonymous;
-        self.caller.is_encrypted() || (needs_token && !rules.identities().is_empty())
+        let judges_token = self.caller.has_token() && rules.is_certain && !rules.identities().is_empty();
+        self.caller.is_encrypted() || judges_token || !(rules.allows_anonymous || rules.may_be_open)
+    }
+
+    /// Returns the addresses of this node and of the other members.
+    #[doc(hidden)]
+    pub fn own_addresses(&self) -> Vec<String> {
+        let mut addresses = AccessSettings::of(&self.client).map(|it| it.addresses.clone()).unwrap_or_default();
+        if let Ok(node) = self.backend.node() {
+            addresses.extend(drey_io::internal::members(node).iter().map(|member| member.address.clone()));
+        }
+        addresses
     }
 
     /// Fails if this node does not serve the caller.

@@ -448,6 +448,11 @@ impl<B: Backend> Ask for Call<B> {
         {
             return Ok(Reply::Created { bucket, created: false });
         }
+        if matches!(&operation, Operation::Read(_, _, ReadOp::ListBuckets { .. })) {
+            // The list of a caller whose rights are not known yet would be empty.
+            self.caller.check_rights_are_known(&self.backend.access())?;
+        }
+        self.may_read_past_of(&operation).await?;
         let action = match &operation {
             Operation::Write(command) if !matches!(command.write, Write::System(_)) => Some(command.to_string()),
             _ => None,

@@ -24,7 +24,7 @@ pub(super) const SLOW_DISK: &str = "slow_disk";
 pub(super) const NO_BACKUP: &str = "no_backup";
 
 /// The most likely causes come first.
-const RULES: [(&str, Rule); 16] = [
+const RULES: [(&str, Rule); 17] = [
     ("little_disk", little_disk),
     (SLOW_DISK, slow_disk),
     ("little_memory", little_memory),
@@ -38,6 +38,7 @@ const RULES: [(&str, Rule); 16] = [
     ("abandoned_import", abandoned_imports),
     ("certificate_ends", certificate_ends),
     ("token_ends", token_ends),
+    ("issuer_keys", issuer_keys),
     ("late_backup", late_backup),
     (NO_BACKUP, no_backup),
     ("open_authority", open_authority),
@@ -372,11 +373,22 @@ fn late_backup(Samples { latest, .. }: &Samples) -> Vec<Finding> {
     Vec::from_iter(late)
 }
 
+fn issuer_keys(Samples { latest, .. }: &Samples) -> Vec<Finding> {
+    let finding = |(issuer, why): &(String, String)| Finding {
+        summary: format!("the keys of the issuer {issuer} are not refreshed, so a withdrawn one may still log in"),
+        evidence: why.clone(),
+        next: "mend the source of the keys, which `drey issuer ls` at that node shows".to_owned(),
+        ..Finding::default()
+    };
+    latest.failing_issuers.iter().map(finding).collect()
+}
+
 fn open_authority(Samples { latest, .. }: &Samples) -> Vec<Finding> {
-    let open = latest.trusts_all_server_certificates.then(|| Finding {
-        summary: "every server certificate of the cluster's authority has all rights".to_owned(),
-        evidence: "the members have no cluster secret, and require no admission".to_owned(),
-        next: "start the nodes with --require-admission or --cluster-secret-file".to_owned(),
+    let open = latest.waives_admissions.then(|| Finding {
+        summary: "a node needs no admitted certificate to be a member".to_owned(),
+        evidence: "the members have certificates, but --insecure or --allow-plaintext also accepts those without"
+            .to_owned(),
+        next: "once all members have a certificate, start them without that option".to_owned(),
         is_notice: true,
         ..Finding::default()
     });

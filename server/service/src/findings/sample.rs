@@ -40,7 +40,9 @@ pub(super) struct Sample {
     /// The certificates of its CAs, and those of its clients that end soon.
     pub(super) other_certificates: [Vec<Holder>; 2],
     pub(super) ending_tokens: Vec<EndingToken>,
-    pub(super) trusts_all_server_certificates: bool,
+    /// The issuers whose keys it keeps failing to refresh, each with the reason.
+    pub(super) failing_issuers: Vec<(String, String)>,
+    pub(super) waives_admissions: bool,
     pub(super) backup: Option<drey_backup::Status>,
     /// Whether the node can serve. Until then, it may not know the settings of its cluster.
     pub(super) is_ready: bool,
@@ -85,7 +87,8 @@ impl Sample {
             certificate_end_ms: certificate_end(node).map(|end| since_1970(end).as_millis() as u64),
             other_certificates: drey_io::internal::other_certificates(node),
             ending_tokens: EndingToken::all_of(node, now.wall_ms),
-            trusts_all_server_certificates: drey_io::internal::trusts_all_server_certificates(node),
+            failing_issuers: crate::access::issuers::refresh::failing_issuers(node),
+            waives_admissions: drey_io::internal::waives_admissions(node),
             backup: drey_backup::Status::of(node),
             is_ready: drey_io::internal::readiness(node).cluster,
             buckets,

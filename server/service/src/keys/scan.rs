@@ -115,6 +115,7 @@ pub async fn scan_at<B: Backend>(
     at: Option<Moment>,
 ) -> Result<Pages<B>, Error> {
     let Scan { mode, range, limit, reverse, keys_only } = scan;
+    call.may_read_state(mode, &bucket, Some(at.unwrap_or_default())).await?;
     let group = group_of(&bucket, call.groups());
     let first = match at {
         Some(at) => ReadOp::ScanAt { bucket, range, limit, reverse, keys_only, at },

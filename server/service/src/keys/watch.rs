@@ -35,6 +35,8 @@ pub type ChangeStream<B> = Pin<Box<dyn Stream<Item = Result<ChangesWithCall<B>, 
 struct State<B: Backend> {
     call: Call<B>,
     watcher: Watcher,
+    /// The time before which the caller may see no change, until the watch has passed it.
+    since_ms: u64,
     /// The deadline of the caller, if it has set one.
     end_ms: Option<u64>,
     /// Counts the watch in the metrics.
@@ -54,10 +56,17 @@ pub async fn watch<B: Backend>(
     let (permit, range) = begin(call, &watch.range, 1)?;
     let (bucket, watch) = (BucketName::new(bucket.as_str().to_owned())?, Watch { range, ..watch });
     let end_ms = call.end_ms();
+    let mut since_ms = 0;
+    if let Some(from) = watch.from {
+        if let Some(first) = call.first_watchable(&bucket, from).await? {
+            return Err(hidden_before(first));
+        }
+        since_ms = call.sees_changes_since_ms(&bucket)?.unwrap_or(0);
+    }
     let mut watcher = Watcher::new(bucket, watch, call.groups());
     let watching = call.backend().metrics().watch();
-    let first = read(call, &watching, &mut watcher, call.left_ms()).await?;
-    let state = State { call: call.new_part(call.left_ms()), watcher, end_ms, watching, _permit: permit };
+    let first = read(call, &watching, &mut watcher, &mut since_ms, call.left_ms()).await?;
+    let state = State { call: call.new_part(call.left_ms()), watcher, since_ms, end_ms, watching, _permit: permit };
     let rest = stream::try_unfold(state, |mut state| async move {
         if state.watcher.has_ended() {
             return Ok(None);
@@ -67,7 +76,7 @@ pub async fn watch<B: Backend>(
             return Err(Error::DeadlineExceeded);
         }
         let wait_ms = left_ms.min(WAIT.as_millis() as u64);
-        let next = match read(&state.call, &state.watching, &mut state.watcher, wait_ms).await {
+        let next = match read(&state.call, &state.watching, &mut state.watcher, &mut state.since_ms, wait_ms).await {
             // The storage thread was too busy to begin the wait.
             Err(Error::DeadlineExceeded) => (state.watcher.no_changes(), state.call.new_part(0)),
             next => next?,
@@ -75,6 +84,13 @@ pub async fn watch<B: Backend>(
         Ok(Some((next, state)))
     });
     Ok((first, Box::pin(rest)))
+}
+
+fn hidden_before(first: Version) -> Error {
+    Error::Compacted(format!(
+        "the changes before version {first} are older than the caller's rights: read the keys again, and watch from \
+         the version after that of the read"
+    ))
 }
 
 /// Counts a watch of a range, and returns a copy of the range. The buffer in which that arrived may be
@@ -92,6 +108,7 @@ async fn read<B: Backend>(
     call: &Call<B>,
     watching: &Watching,
     watcher: &mut Watcher,
+    since_ms: &mut u64,
     left_ms: u64,
 ) -> Result<ChangesWithCall<B>, Error> {
     loop {
@@ -103,7 +120,7 @@ async fn read<B: Backend>(
         // A watcher must not hold memory while it waits.
         let skips_wait = needs_memory && std::mem::take(&mut read.waits);
         let waits = read.waits;
-        let operation = Operation::Read(group, mode, ReadOp::Changes { read, is_bounded: true });
+        let operation = Operation::Read(group, mode, ReadOp::Changes { read, is_bounded: true, since_ms: *since_ms });
         part.authorize(&operation)?;
         part.catch_up().await?;
         if needs_memory {
@@ -124,6 +141,10 @@ async fn read<B: Backend>(
                 watching.compacted();
             }
         })?;
+        if !changes.changes.is_empty() {
+            // From now on, the watcher can share its reads with those of other callers.
+            *since_ms = 0;
+        }
         if !changes.changes.is_empty() || !(is_too_large || skips_wait) {
             watching.changed(changes.changes.len());
             return Ok((changes, part));

@@ -14,7 +14,7 @@ use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
 use drey_core::name::BucketName;
 use drey_core::name::KeyRange;
 use drey_core::operation::keyspace::{Header, ImportState, ImportStep, KeyspaceRead, KeyspaceWrite, Outcome};
-use drey_core::operation::{Branch, ReadMode, Transaction};
+use drey_core::operation::{Branch, Moment, ReadMode, Transaction};
 use drey_core::placement::group_of;
 use drey_core::system::Permission;
 use drey_core::{Error, GroupId, Version};
@@ -139,6 +139,12 @@ impl Keyspace<'_> {
         buckets::unreserved(self.name.clone())?;
         let is_audited = matches!(step, ImportStep::Begin { .. } | ImportStep::End);
         self.ask(self.write_operation(KeyspaceWrite::Import { source, step })?, is_audited).await.map(drop)
+    }
+
+    /// Fails if a client has asked for a past version that it may not read.
+    #[doc(hidden)]
+    pub async fn may_read_at(self, mode: ReadMode, at: Option<Version>) -> Result<(), Error> {
+        self.call.may_read_state(mode, self.name, Some(at.map_or(Moment::Now, Moment::Version))).await
     }
 
     /// Fails if the caller may not watch a range.

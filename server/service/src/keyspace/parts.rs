@@ -51,6 +51,9 @@ impl RangeParts {
     /// Reads the next part, whose memory the call then holds. Returns None after the last one.
     pub async fn next(&mut self, keyspace: Keyspace<'_>) -> Result<Option<RangePart>, Error> {
         let Some(query) = self.rest.take() else { return Ok(None) };
+        if self.header.is_none() {
+            keyspace.may_read_at(self.mode, query.read.at).await?;
+        }
         let (header, query, page) = self.page_with_entries(keyspace, query).await?;
         let entries = page.entries.len() as u64;
         self.returned += entries;

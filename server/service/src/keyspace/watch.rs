@@ -27,6 +27,8 @@ pub struct Watcher {
     name: BucketName,
     read: EventsRead,
     reads_store: bool,
+    /// Whether the client has chosen the first version, and that is not checked yet.
+    has_unchecked_start: bool,
     watching: Watching,
     _permit: Permit,
 }
@@ -66,6 +68,7 @@ impl Keyspace<'_> {
             name: self.name.clone(),
             read: first_read(range, from, with_previous),
             reads_store: false,
+            has_unchecked_start: false,
         })
     }
 }
@@ -88,6 +91,13 @@ impl Watcher {
         self.read.from
     }
 
+    /// Says that the client has chosen the first version. The watch ends as a compacted one if the caller may not see
+    /// the events from there on.
+    #[doc(hidden)]
+    pub fn check_start(&mut self) {
+        self.has_unchecked_start = true;
+    }
+
     /// Reads the events from a version on again.
     pub fn rewind(&mut self, to: Version) {
         self.read.from = to;
@@ -102,6 +112,12 @@ impl Watcher {
     pub async fn read(&mut self, wait_ms: u64, interrupt: impl Future<Output = ()>) -> Result<Batch, Error> {
         let part = self.call.new_part(TIMEOUT_MAX_MS);
         part.catch_up().await?;
+        if self.has_unchecked_start {
+            if let Some(first) = part.first_watchable(&self.name, self.read.from).await? {
+                return Ok(Batch { events: Vec::new(), header: None, compacted: Some(first), part });
+            }
+            self.has_unchecked_start = false;
+        }
         if self.is_behind() {
             part.reserve_reply(self.read.bytes_max, &mut part.left_ms()).await?;
         }

@@ -215,7 +215,7 @@ impl Process {
         let mut request = internal::Request::from(request);
         // The watchers of a real node use this read, which has no released form. No reply is too large for these.
         if let internal::Operation::Read(_, _, op) = &mut request.operation
-            && let internal::ReadOp::Changes { read, is_bounded } = op
+            && let internal::ReadOp::Changes { read, is_bounded, .. } = op
             && read.bytes_max == REPLY_BYTES_MAX
         {
             *is_bounded = true;

@@ -256,6 +256,9 @@ impl Parser {
     /// Parses a request as people type it.
     fn words(&mut self) -> Result<Option<Vec<Bytes>>, ProtocolError> {
         let Some(line) = self.line(LINE_BYTES_MAX, "too big inline request")? else { return Ok(None) };
+        if is_of_http(&self.buffer[line.clone()]) {
+            return Err(ProtocolError("this is a request of HTTP, with a method that drey does not serve".to_owned()));
+        }
         if self.pauses_for(1 + self.buffer[line.clone()].iter().filter(|byte| !byte.is_ascii_graphic()).count()) {
             return Ok(None);
         }
@@ -359,6 +362,20 @@ impl Parser {
             }
             Excess::Strings(count) => format!("the command has {count} arguments; the maximum is {ARGUMENTS_MAX}"),
         }
+    }
+}
+
+/// Returns whether a line is the first one of an HTTP request, or its header `Host`. A web page chooses the method, the
+/// path and the body of its requests, so each of them could be a command.
+fn is_of_http(line: &[u8]) -> bool {
+    let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+    match [words.next(), words.next(), words.next(), words.next()] {
+        [Some(first), ..] if first.eq_ignore_ascii_case(b"host:") => true,
+        [Some(_), Some(target), Some(version), None] => {
+            let is_target = target.starts_with(b"/") || target == b"*" || target.windows(3).any(|part| part == b"://");
+            is_target && version.starts_with(b"HTTP/")
+        }
+        _ => false,
     }
 }
 

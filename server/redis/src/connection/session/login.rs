@@ -238,7 +238,7 @@ pub(in crate::connection) async fn authenticate(
     // A new node may not have the identities yet. Its clients must retry, and not conclude that there are none.
     let rules = call.backend().access();
     if rules.awaits_administrator || !rules.is_certain {
-        call.authenticate()?;
+        call.may_use_buckets()?;
     }
     match user {
         None => Err(Refusal::new(

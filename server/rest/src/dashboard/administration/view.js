@@ -1,7 +1,7 @@
 // The view "Administration": members, backups, tokens, roles and quotas.
 
 import { get } from "../parts/api.js";
-import { caller } from "../parts/caller.js";
+import { caller, loadCaller } from "../parts/caller.js";
 import { h, render, replace } from "../parts/dom.js";
 import { showError } from "../parts/problem.js";
 import { repeat } from "../parts/repeat.js";
@@ -15,8 +15,6 @@ const EVERY_MS = 2_000;
 const POLICIES_EVERY_MS = 10_000;
 
 export function open(main, signal) {
-  let cluster;
-  let tokens = [];
   const panel = (title, content, ...buttons) =>
     h(
       "section",
@@ -28,6 +26,17 @@ export function open(main, signal) {
   const [members, snapshots, identities] = [container(), container(), container()];
   const [backup, roles, quotas] = [container(), container(), container()];
   const button = (label, act) => h("button", { onclick: act }, label);
+  // A dialog depends on the state of the cluster, which the view may have failed to load.
+  const newToken = () =>
+    loadCaller().then(
+      ({ has_tokens }) => createToken(!has_tokens),
+      (error) => showError(identities, error),
+    );
+  const withCluster = (act) => () =>
+    get("v1/overview", { query: { since_ms: Date.now() }, signal }).then(
+      (seen) => act(seen.cluster),
+      (error) => showError(members, error),
+    );
 
   const refresh = async () => {
     const may = caller.is_administrator;
@@ -37,12 +46,10 @@ export function open(main, signal) {
       may && get("v1/snapshots", options),
       may && get("v1/tokens", options),
     ]);
-    cluster = seen.cluster;
     render(members, memberTable(seen));
     if (!may) return;
-    tokens = known.tokens;
     render(snapshots, snapshotTable(kept.snapshots));
-    render(identities, tokenTable(tokens));
+    render(identities, tokenTable(known.tokens));
     render(backup, backupState(seen.backup));
   };
 
@@ -64,8 +71,8 @@ export function open(main, signal) {
     panel(
       "Members",
       members,
-      button("Add a running node", () => inviteNode(cluster)),
-      button("Add a node", () => addNode(cluster)),
+      button("Add a running node", withCluster(inviteNode)),
+      button("Add a node", withCluster(addNode)),
     ),
     caller.is_administrator && [
       panel("Continuous backup", backup),
@@ -77,7 +84,7 @@ export function open(main, signal) {
       panel(
         "Tokens",
         identities,
-        button("New token", () => createToken(tokens.length === 0)),
+        button("New token", newToken),
       ),
       panel("Roles", roles),
       panel("Quotas", quotas),

@@ -52,8 +52,7 @@ export async function ask(method, path, { query = {}, headers = {}, body, signal
   try {
     response ??= await fetch(url, {
       method,
-      // Pages of other origins cannot send this header, so they cannot misuse the cookie.
-      headers: { "Drey-Dashboard": "1", ...headers },
+      headers: { "Drey-Dashboard": window.sessionKey.get(), ...headers },
       body,
       cache: "no-store",
       signal: signal ? AbortSignal.any([signal, timeout]) : timeout,

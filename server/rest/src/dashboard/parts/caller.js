@@ -14,14 +14,18 @@ export async function loadCaller() {
 }
 
 export async function logIn(token) {
-  await send("POST", "login", { token });
+  window.sessionKey.set((await send("POST", "login", { token })).session_key);
   // These responses are from before the login.
   window.firstResponses.clear();
   await loadCaller();
 }
 
 export async function logOut() {
-  Object.assign(caller, await send("POST", "logout"));
+  try {
+    Object.assign(caller, await send("POST", "logout"));
+  } finally {
+    window.sessionKey.set(null);
+  }
 }
 
 /**

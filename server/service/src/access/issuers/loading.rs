@@ -12,9 +12,9 @@ use drey_tls::internal::{ForeignTls, OptionNames};
 use reqwest::{Client, Url, redirect};
 use serde_json::Value;
 
-use super::key_set;
+use super::key_set::Published;
 
-const DOCUMENT_BYTES_MAX: usize = 1 << 20;
+const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 /// The time limit of each of the two requests. Both fit into the default timeout of the call that creates an issuer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const SHOWN_CHARS_MAX: usize = 600;
@@ -30,28 +30,55 @@ pub(super) fn place_of(issuer: &Issuer) -> String {
     }
 }
 
-/// Returns the present keys of an issuer in their stored form, or why they cannot be loaded. It blocks for some seconds.
-pub(super) fn load(issuer: &Issuer) -> Result<String, String> {
-    let place = place_of(issuer);
+/// Why a document was not loaded.
+enum LoadError {
+    /// The node cannot tell which keys it lacks, so it counts as a key set without keys.
+    TooLarge,
+    Other(String),
+}
+
+impl<T: ToString> From<T> for LoadError {
+    fn from(why: T) -> LoadError {
+        LoadError::Other(why.to_string())
+    }
+}
+
+/// Returns the present keys of an issuer, or why they cannot be loaded. It blocks for some seconds.
+pub(super) fn load(issuer: &Issuer) -> Result<Published, String> {
     let set = match &issuer.source {
         KeySource::File(path) => read(Path::new(path)),
-        KeySource::Web { authorities, .. } => download(&place, &issuer.url, authorities.as_deref()),
+        KeySource::Web { authorities, .. } => download(&place_of(issuer), &issuer.url, authorities.as_deref()),
     };
-    let stored = set.and_then(|set| key_set::to_stored(&set));
-    stored.map_err(|why| printable(&format!("cannot load the keys from {place}: {why}"), SHOWN_CHARS_MAX))
+    let published = match set {
+        Ok(set) => Published::of(&set),
+        Err(LoadError::TooLarge) => {
+            Ok(Published { keys: Vec::new(), flaw: Some(format!("it has more than {DOCUMENT_BYTES_MAX} bytes")) })
+        }
+        Err(LoadError::Other(why)) => Err(why),
+    };
+    published.map_err(|why| cannot_load(issuer, &why))
+}
+
+/// Returns the message for a key set that is unusable, wholly or in part.
+pub(super) fn cannot_load(issuer: &Issuer, why: &str) -> String {
+    printable(&format!("cannot load the keys from {}: {why}", place_of(issuer)), SHOWN_CHARS_MAX)
 }
 
 /// No error repeats the content of the file, because an administrator can name any file of the node.
-fn read(path: &Path) -> Result<Value, String> {
+fn read(path: &Path) -> Result<Value, LoadError> {
+    let metadata = path.metadata()?;
     // Opening a named pipe would block.
-    if !path.metadata().map_err(|error| error.to_string())?.is_file() {
-        return Err("it is no regular file".to_owned());
+    if !metadata.is_file() {
+        return Err("it is no regular file".into());
     }
-    let text = drey_text::read_file(path, DOCUMENT_BYTES_MAX).map_err(|error| error.to_string())?;
-    serde_json::from_str(&text).map_err(|_| "it is no JSON Web Key Set, because it is not JSON".to_owned())
+    if metadata.len() > DOCUMENT_BYTES_MAX as u64 {
+        return Err(LoadError::TooLarge);
+    }
+    let text = drey_text::read_file(path, DOCUMENT_BYTES_MAX)?;
+    serde_json::from_str(&text).map_err(|_| "it is no JSON Web Key Set, because it is not JSON".into())
 }
 
-fn download(address: &str, issuer_url: &str, authorities: Option<&str>) -> Result<Value, String> {
+fn download(address: &str, issuer_url: &str, authorities: Option<&str>) -> Result<Value, LoadError> {
     let tls =
         ForeignTls { files: CertificateFiles::default(), server_name: None, fingerprints: None, options: OPTIONS };
     let tls = authorities.map_or_else(|| tls.config(), |pem| tls.config_with_authorities(pem));
@@ -71,37 +98,39 @@ fn download(address: &str, issuer_url: &str, authorities: Option<&str>) -> Resul
 }
 
 /// Returns the key set at an address, or the one that the discovery document at that address names.
-async fn discover(client: &Client, url: Url, issuer_url: &str) -> Result<Value, String> {
+async fn discover(client: &Client, url: Url, issuer_url: &str) -> Result<Value, LoadError> {
     let is_local = is_loopback(&url);
     let document = get(client, url, is_local).await?;
     let Some(keys_url) = document["jwks_uri"].as_str() else { return Ok(document) };
     if document["issuer"] != issuer_url {
-        return Err(format!("the document belongs to the issuer {}, and not to {issuer_url:?}", document["issuer"]));
+        return Err(
+            format!("the document belongs to the issuer {}, and not to {issuer_url:?}", document["issuer"]).into()
+        );
     }
-    let set = match Url::parse(keys_url) {
-        Ok(url) => get(client, url, is_local).await,
-        Err(error) => Err(error.to_string()),
-    };
-    set.map_err(|why| format!("{keys_url}: {why}"))
+    let set = async { get(client, Url::parse(keys_url)?, is_local).await };
+    set.await.map_err(|error| match error {
+        LoadError::TooLarge => LoadError::TooLarge,
+        LoadError::Other(why) => format!("{keys_url}: {why}").into(),
+    })
 }
 
 /// Without TLS, anybody on the way could add a key. So only an issuer on this machine may do without it.
-async fn get(client: &Client, url: Url, is_issuer_local: bool) -> Result<Value, String> {
+async fn get(client: &Client, url: Url, is_issuer_local: bool) -> Result<Value, LoadError> {
     if url.scheme() != "https" && !(url.scheme() == "http" && is_issuer_local && is_loopback(&url)) {
-        return Err("the address must begin with https://".to_owned());
+        return Err("the address must begin with https://".into());
     }
     let mut response = client.get(url).send().await.map_err(explain)?;
     if !response.status().is_success() {
-        return Err(format!("the server answers {}", response.status()));
+        return Err(format!("the server answers {}", response.status()).into());
     }
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(explain)? {
         body.extend_from_slice(&chunk);
         if body.len() > DOCUMENT_BYTES_MAX {
-            return Err(format!("the document has more than {DOCUMENT_BYTES_MAX} bytes"));
+            return Err(LoadError::TooLarge);
         }
     }
-    serde_json::from_slice(&body).map_err(|_| "the document is not JSON".to_owned())
+    serde_json::from_slice(&body).map_err(|_| "the document is not JSON".into())
 }
 
 fn is_loopback(url: &Url) -> bool {

@@ -1,13 +1,15 @@
 //! Logins with the JSON Web Tokens of identity providers. This file has the calls that manage them.
 //!
 //! - `verification` turns a token into a user, with the conditions in `claims` and the algorithms in `signatures`;
-//! - `loading` gets an issuer's keys, `key_set` is their stored form, and `refresh` keeps them current.
+//! - `loading` gets an issuer's keys, `key_set` parses them, `stored_keys` decides which count, and `refresh` keeps
+//!   them current.
 
 mod claims;
 mod key_set;
 mod loading;
-pub(super) mod refresh;
+pub(crate) mod refresh;
 mod signatures;
+mod stored_keys;
 pub(super) mod verification;
 
 use std::sync::Arc;
@@ -23,11 +25,13 @@ use drey_core::internal::access::{
 use drey_core::printable::printable;
 use drey_core::system::Identities;
 use drey_io::runtime;
+use reqwest::Url;
 
 use super::homes::{self, HomeRequest};
 use super::users::{add_roles, describe_home};
 use crate::{Backend, Call};
 use refresh::Refreshes;
+use stored_keys::StoredKeys;
 
 const ISSUERS_MAX: usize = 64;
 /// The name of an issuer begins the names of its users, and must leave room for them.
@@ -54,16 +58,32 @@ pub async fn set(call: &Call, request: SetIssuerRequest) -> Result<proto::Issuer
         change_settings(&mut issuer, &request)?;
         change_rules(&mut issuer, &request, identities)?;
         Record::from(issuer.clone()).validate()?;
-        if former.is_none_or(|former| (&former.source, &former.url) != (&issuer.source, &issuer.url)) {
-            let source = issuer.clone();
-            let loaded = call.backend().node()?.compute(call.owner(), move || loading::load(&source)).await?;
-            issuer.keys = loaded.map_err(Error::Refused)?;
+        let has_new_source = former.is_none_or(|former| former.source != issuer.source || former.url != issuer.url);
+        if has_new_source || request.keys_file.is_some() {
+            issuer.keys = load_keys(call, &issuer, request.create).await?;
         }
         let described = describe(&issuer, None);
         change.put(identities, issuer);
         Ok(described)
     });
     changed.await
+}
+
+/// Returns the stored form of the keys at the source that an administrator has named.
+async fn load_keys(call: &Call, issuer: &Issuer, is_new: bool) -> Result<String, Error> {
+    let node = call.backend().node()?;
+    let source = issuer.clone();
+    let published = node.compute(call.owner(), move || loading::load(&source)).await?.map_err(Error::Refused)?;
+    let lacks_keys = is_new && published.keys.is_empty();
+    if let Some(flaw) = published.flaw.as_deref().or(lacks_keys.then_some(key_set::NO_USABLE_KEY)) {
+        return Err(Error::Refused(loading::cannot_load(issuer, flaw)));
+    }
+    let mut stored = StoredKeys::parse(&issuer.keys);
+    match issuer.source {
+        KeySource::File(_) => stored.reset_to_file(node.node_id(), &published.keys),
+        KeySource::Web { .. } => stored.replace(&published.keys),
+    }
+    Ok(stored.to_text())
 }
 
 fn check(request: &SetIssuerRequest) -> Result<(), Error> {
@@ -78,6 +98,13 @@ fn check(request: &SetIssuerRequest) -> Result<(), Error> {
     let mut texts = [url, audience, name_claim, keys_url, keys_file].into_iter().flatten();
     if texts.any(|text| !(1..=TEXT_BYTES_MAX).contains(&text.len())) {
         return Err(Error::invalid(format!("a URL, an audience, a claim or a path has 1 to {TEXT_BYTES_MAX} bytes")));
+    }
+    let has_login =
+        |url: &String| Url::parse(url).is_ok_and(|url| !url.username().is_empty() || url.password().is_some());
+    if [url, keys_url].into_iter().flatten().any(has_login) {
+        return Err(Error::invalid(
+            "the URL of an issuer or of its keys is public, so it has no user name or password",
+        ));
     }
     if authorities.as_ref().is_some_and(|pem| pem.len() > AUTHORITIES_BYTES_MAX || pem.contains("PRIVATE KEY")) {
         return Err(Error::invalid(format!(

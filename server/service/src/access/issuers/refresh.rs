@@ -6,11 +6,14 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use drey_core::Error;
 use drey_core::internal::access::{Issuer, KeySource};
 use drey_core::internal::sorted::SortedMap;
 use drey_io::internal::{members, state_of};
 use drey_io::{AccessRules, NodeHandle, runtime};
+use serde_json::Value;
 
+use super::stored_keys::StoredKeys;
 use super::verification::{self, UNKNOWN_KEY};
 use super::{key_set, loading};
 use crate::access::keeper::store;
@@ -26,6 +29,11 @@ const FILE_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a login waits for a key that the node does not know.
 const WAIT_MAX: Duration = Duration::from_secs(4);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Loads that have failed for this long are a finding. A file is not replaced on all nodes at the same moment.
+const FAILING_AFTER: Duration = Duration::from_secs(10);
+/// The nodes often store their files at the same moment, and then all but one must try again.
+const STORE_ATTEMPTS: u32 = 5;
+const STORE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The loads of a node, by the name of the issuer.
 #[derive(Default)]
@@ -39,9 +47,19 @@ struct Refresh {
     served: u64,
     began: Option<Instant>,
     is_running: bool,
-    /// The keys that this node has last loaded and found stored.
-    loaded: Option<String>,
     failure: Option<String>,
+    /// When the first of the failures since the last success ended.
+    failing_since: Option<Instant>,
+    /// Whether a load has still failed some time after that.
+    keeps_failing: bool,
+}
+
+/// Returns the names of the issuers whose keys this node keeps failing to refresh, each with the latest reason.
+pub(crate) fn failing_issuers(node: &NodeHandle) -> Vec<(String, String)> {
+    let refreshes = state_of::<Refreshes>(node);
+    let all = refreshes.locked();
+    let failing = all.iter().filter(|(_, refresh)| refresh.keeps_failing);
+    failing.filter_map(|(name, refresh)| Some((name.clone(), refresh.failure.clone()?))).collect()
 }
 
 impl Refresh {
@@ -101,47 +119,70 @@ pub(in crate::access) fn begin_due(node: &NodeHandle) {
 
 fn refresh_keys(node: &NodeHandle, issuer: &Issuer) {
     let refreshes = state_of::<Refreshes>(node);
-    let Some((requested, is_requested, loaded_before)) =
-        refreshes.locked().get(&issuer.name).map(|it| (it.requested, it.requested > it.served, it.loaded.clone()))
-    else {
-        return;
-    };
-    let loaded = loading::load(issuer).and_then(|keys| {
-        // While the nodes have different files, the one that has changed last counts.
-        let is_stale = matches!(issuer.source, KeySource::File(_)) && loaded_before.as_ref() == Some(&keys);
-        if keys != issuer.keys && (is_requested || !is_stale) {
-            store_keys(node, issuer, &keys).map_err(|error| format!("cannot store the new keys: {error}"))?;
-        }
-        Ok(keys)
-    });
+    let Some(requested) = refreshes.locked().get(&issuer.name).map(|refresh| refresh.requested) else { return };
+    let failure = load_and_store(node, issuer).err();
     let mut all = refreshes.locked();
     let refresh = all.entry(issuer.name.clone()).or_default();
-    if let Err(why) = &loaded
-        && refresh.failure.as_ref() != Some(why)
+    if let Some(why) = &failure
+        && refresh.failure != failure
     {
-        tracing::warn!(
-            issuer = issuer.name,
-            why,
-            "the keys of an issuer are not refreshed: the known ones stay in use"
-        );
+        tracing::warn!(issuer = issuer.name, why, "the keys of an issuer are not refreshed");
     }
-    refresh.failure = loaded.as_ref().err().cloned();
-    refresh.loaded = loaded.ok().or(loaded_before);
+    refresh.failing_since = failure.as_ref().map(|_| refresh.failing_since.unwrap_or_else(Instant::now));
+    refresh.keeps_failing = refresh.failing_since.is_some_and(|since| since.elapsed() >= FAILING_AFTER);
+    refresh.failure = failure;
     refresh.served = requested;
     refresh.is_running = false;
 }
 
-fn store_keys(node: &NodeHandle, loaded_for: &Issuer, keys: &str) -> Result<(), drey_core::Error> {
-    let ids: Vec<String> = key_set::parse(keys).into_iter().map(|key| key.id.unwrap_or_default()).collect();
-    let action = format!("change the keys of issuer {}: {ids:?}", loaded_for.name);
-    store(node, &action, |identities, change| {
-        if let Some(present) = identities.issuer(&loaded_for.name)
-            && (&present.source, &present.url) == (&loaded_for.source, &loaded_for.url)
-            && present.keys != keys
-        {
-            change.put(identities, Issuer { keys: keys.to_owned(), ..Issuer::clone(present) });
+/// Fails unless the cluster then accepts exactly the keys that this node has loaded.
+fn load_and_store(node: &NodeHandle, issuer: &Issuer) -> Result<(), String> {
+    let published = loading::load(issuer)?;
+    let mut stored = store_keys(node, issuer, &published.keys);
+    for attempt in 1..STORE_ATTEMPTS {
+        if stored.is_err() {
+            std::thread::sleep(STORE_PAUSE * attempt);
+            stored = store_keys(node, issuer, &published.keys);
         }
-    })
+    }
+    let refused = stored.map_err(|error| format!("cannot store the new keys: {error}"))?;
+    if let Some(flaw) = published.flaw {
+        return Err(loading::cannot_load(issuer, &flaw));
+    }
+    if refused.is_empty() {
+        return Ok(());
+    }
+    let why = format!(
+        "the keys {refused:?} were withdrawn, or the files of most members lack them. Update the file, or accept it \
+         with `drey issuer update {} --keys-file FILE`",
+        issuer.name
+    );
+    Err(loading::cannot_load(issuer, &why))
+}
+
+/// Stores what follows from the keys that this node has loaded. Returns the ids of those that the cluster refuses.
+fn store_keys(node: &NodeHandle, loaded_for: &Issuer, published: &[Value]) -> Result<Vec<String>, Error> {
+    let members = members(node);
+    let is_same = |present: &&Arc<Issuer>| present.source == loaded_for.source && present.url == loaded_for.url;
+    let Some(present) = members.identities().issuer(&loaded_for.name).filter(is_same) else { return Ok(Vec::new()) };
+    let mut stored = StoredKeys::parse(&present.keys);
+    match present.source {
+        KeySource::File(_) => {
+            let ids: Vec<_> = members.iter().map(|member| member.id).collect();
+            stored.follow_file(node.node_id(), published, &ids);
+        }
+        // Another node has stored keys during this load, and they may be newer.
+        KeySource::Web { .. } if present.keys != loaded_for.keys => return Ok(Vec::new()),
+        KeySource::Web { .. } => stored.replace(published),
+    }
+    let keys = stored.to_text();
+    if keys != present.keys {
+        let ids: Vec<String> = key_set::parse(&keys).into_iter().map(|key| key.id.unwrap_or_default()).collect();
+        let action = format!("refresh the keys of issuer {}: {ids:?}", present.name);
+        let changed = Issuer { keys, ..Issuer::clone(present) };
+        store(node, &action, |change| change.put(members.identities(), changed))?;
+    }
+    Ok(stored.refused_ids(published))
 }
 
 #[doc(hidden)]

@@ -40,6 +40,8 @@ struct KnownTokens(Mutex<HashMap<TokenHash, Known>>);
 struct Known {
     issuer: std::sync::Weak<Issuer>,
     user: Arc<User>,
+    /// When it first passed.
+    seen_ms: u64,
 }
 
 impl KnownTokens {
@@ -59,7 +61,8 @@ impl KnownTokens {
         if all.len() >= KNOWN_MAX {
             all.clear();
         }
-        all.insert(hash, Known { issuer: Arc::downgrade(issuer), user: Arc::clone(user) });
+        let seen_ms = all.get(&hash).map_or_else(|| runtime::now().wall_ms, |known| known.seen_ms);
+        all.insert(hash, Known { issuer: Arc::downgrade(issuer), user: Arc::clone(user), seen_ms });
     }
 }
 
@@ -108,6 +111,17 @@ pub(in crate::access) fn verify(rules: &AccessRules, token: &[u8]) -> Option<Res
     }
     refusals.iter().for_each(|(issuer, _)| rules.state::<Refreshes>().request(&issuer.name));
     (!refusals.is_empty()).then_some(Err(UNKNOWN_KEY))
+}
+
+/// Returns when a verified token was issued. For one that does not say, that is when this node first saw it.
+pub(in crate::access) fn issued_ms(rules: &AccessRules, token: &[u8]) -> u64 {
+    #[derive(Deserialize)]
+    struct Issued {
+        iat: f64,
+    }
+    let claimed_ms = dangerous::insecure_decode_claims(token).map(|Issued { iat }| (iat * 1_000.0) as u64);
+    let seen_ms = rules.state::<KnownTokens>().locked().get(&hash_token(token)).map(|known| known.seen_ms);
+    claimed_ms.unwrap_or(u64::MAX).min(seen_ms.unwrap_or_else(|| runtime::now().wall_ms))
 }
 
 /// The header can name a key or its address too (`jwk`, `jku`, `x5u`), which this ignores.

@@ -128,6 +128,7 @@ pub async fn write_with_former_flags(
         .iter()
         .filter_map(|op| if let BatchOp::Put { key, .. } | BatchOp::Delete { key } = op { Some(key) } else { None })
         .collect();
+    keyspace.0.may_read_at(Linearizable, Some(at)).await?;
     let former_flags = flags_at(keyspace, &keys, at).await?;
     let (_, current) = keyspace.query_all(Linearizable, keys.iter().map(|key| of_key(key, None)).collect()).await?;
     let mut differing = Vec::new();
