@@ -18,6 +18,7 @@ impl AuthSettings {
         SETTINGS.get_or_init(|| self);
     }
 
+    #[cfg(feature = "join")]
     pub(crate) fn of_process() -> AuthSettings {
         SETTINGS.get().cloned().unwrap_or_default()
     }
