@@ -7,6 +7,7 @@ use drey_core::system::{Identities, Members};
 use super::admission::KnownCertificates;
 use super::last_uses::LastUses;
 use crate::node::program_state::{ProgramState, state_in};
+use crate::node::quorum_error::Reach;
 
 /// Whether clients may call without authenticating.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -56,6 +57,7 @@ pub struct AccessRules {
     pub(crate) known_certificates: Option<Arc<KnownCertificates>>,
     pub(crate) program_state: Arc<ProgramState>,
     pub(crate) members: Arc<Members>,
+    pub(crate) reach: Reach,
 }
 
 impl AccessRules {
@@ -63,6 +65,12 @@ impl AccessRules {
     /// node that always serves anonymous clients, and may have missed the first one.
     pub fn is_current(&self) -> bool {
         self.is_certain && self.has_caught_up
+    }
+
+    /// Returns the names and the addresses of the members that the node does not reach now.
+    #[doc(hidden)]
+    pub fn unreachable_members(&self) -> Vec<String> {
+        self.reach.missing(&self.members)
     }
 
     /// Returns the identities that may use the cluster.

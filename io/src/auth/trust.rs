@@ -15,6 +15,7 @@ use super::admission::KnownCertificates;
 use super::last_uses::LastUses;
 use crate::net::stream::Proof;
 use crate::node::program_state::ProgramState;
+use crate::node::quorum_error::Reach;
 
 /// How long before its expiry the node's certificate is mentioned in the log, once a day.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 3600);
@@ -158,7 +159,13 @@ impl Trust {
     /// Returns the access rules of a cluster with these members. `is_known` means that they are
     /// from the system group, and `has_caught_up` that this node has applied everything that the group
     /// had decided before it started.
-    pub(crate) fn access(&self, members: Arc<Members>, is_known: bool, has_caught_up: bool) -> AccessRules {
+    pub(crate) fn access(
+        &self,
+        members: Arc<Members>,
+        is_known: bool,
+        has_caught_up: bool,
+        reach: Reach,
+    ) -> AccessRules {
         let TrustRules { insecure, anonymous_clients, is_local, .. } = self.rules;
         let is_open_without_identities = match anonymous_clients {
             AnonymousClients::IfLocal => is_local || insecure,
@@ -186,6 +193,7 @@ impl Trust {
             known_certificates: self.known_certificates.clone(),
             program_state: Arc::clone(&self.program_state),
             members,
+            reach,
         }
     }
 

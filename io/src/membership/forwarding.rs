@@ -95,7 +95,7 @@ impl OtherMembers {
         })?;
         let cluster = cluster_as_told_by(member.id, shared);
         let token = if credentials.is_none() { token } else { None };
-        if token.is_some() && !shared.is_linked_to(member.id) {
+        if token.is_some() && !shared.reach().has(member.id) {
             // Another program may listen at the address of a stopped member.
             let why = format!("no answer from {name}: this node has no link to it");
             return Err(Error::Explained { error: Box::new(Error::DeadlineExceeded), why });

@@ -1,16 +1,37 @@
 //! Explains why a group cannot commit: names the voters that this node does not reach. Only used
 //! after a call has failed.
 
+use std::sync::{Arc, PoisonError};
+
 use drey_core::internal::{Operation, Reply};
 use drey_core::operation::GroupStatus;
 use drey_core::system::{Member, Members};
 use drey_core::{Error, GroupId, NodeId};
 
-use super::shared::Shared;
+use super::shared::{LinkedProcesses, Shared};
 
 /// The time limit of the request for the shard's status. It is short, because the caller has
 /// already waited.
 const ASK_TIMEOUT_MS: u64 = 500;
+
+/// The members that a node reaches: itself, and those to which any of its shards has a link.
+#[derive(Clone, Debug)]
+pub(crate) struct Reach {
+    pub own: NodeId,
+    pub linked: Arc<LinkedProcesses>,
+}
+
+impl Reach {
+    pub(crate) fn has(&self, member: NodeId) -> bool {
+        let linked = self.linked.lock().unwrap_or_else(PoisonError::into_inner);
+        member == self.own || linked.iter().any(|((peer, _), _)| *peer == member)
+    }
+
+    /// Returns the names and the addresses of the other members.
+    pub(crate) fn missing(&self, members: &Members) -> Vec<String> {
+        members.iter().filter(|member| !self.has(member.id)).map(|member| name(member.id, Some(member))).collect()
+    }
+}
 
 /// Adds an explanation to an error that a lost quorum can cause. `ask` sends an operation to the
 /// group's shard.

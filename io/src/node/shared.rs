@@ -12,6 +12,7 @@ use drey_core::wire::known_peers::{KnownPeers, Origin};
 use drey_core::{Incarnation, NodeId, ShardId};
 
 use super::program::Program;
+use super::quorum_error::Reach;
 use super::readiness::ShardReadiness;
 use super::roster::Roster;
 use super::sessions::Sessions;
@@ -36,6 +37,9 @@ use crate::peers::founders::AwaitedFounders;
 use crate::peers::relay::Routes;
 use crate::runtime::Chosen;
 use crate::settings::{Directories, LiveSettings};
+
+/// The process at the other end of each link, by its member and the shard of this node.
+pub(crate) type LinkedProcesses = Mutex<SortedMap<(NodeId, ShardId), u64>>;
 
 /// The shared state of one node.
 pub(crate) struct Shared {
@@ -62,7 +66,7 @@ pub(crate) struct Shared {
     /// A random number of this start: see [`Hello::process`].
     pub process: u64,
     /// The processes that this node's shards are linked to. Each runs at the address of its member.
-    pub linked_processes: Mutex<SortedMap<(NodeId, ShardId), u64>>,
+    pub linked_processes: Arc<LinkedProcesses>,
     /// Whether a request of a client was accepted since this start.
     pub has_served: AtomicBool,
     /// Whether the last measurement found less free disk space than the reserve.
@@ -158,7 +162,12 @@ impl Shared {
     /// Returns the access rules for clients. `has_caught_up` is an earlier result of [`Roster::is_current`].
     pub(crate) fn access_rules(&self, has_caught_up: bool) -> AccessRules {
         let (members, is_known) = self.roster.certain_members();
-        self.trust.access(members, is_known, has_caught_up)
+        self.trust.access(members, is_known, has_caught_up, self.reach())
+    }
+
+    /// Returns a view of the members that this node is linked to, which stays current.
+    pub(crate) fn reach(&self) -> Reach {
+        Reach { own: self.node(), linked: Arc::clone(&self.linked_processes) }
     }
 
     /// Returns this node's id.
@@ -252,13 +261,6 @@ impl Shared {
     pub(crate) fn note_process(&self, peer: NodeId, shard: ShardId, process: u64) -> impl Drop {
         self.linked_processes.lock().unwrap_or_else(PoisonError::into_inner).insert((peer, shard), process);
         LinkedProcess { shared: self, link: (peer, shard) }
-    }
-
-    /// Returns whether any shard has a link to a peer.
-    #[cfg(feature = "join")]
-    pub(crate) fn is_linked_to(&self, peer: NodeId) -> bool {
-        let linked = self.linked_processes.lock().unwrap_or_else(PoisonError::into_inner);
-        linked.iter().any(|((other, _), _)| *other == peer)
     }
 
     /// Saves the keys of the members if they have changed, and if this node can have links without the secret.

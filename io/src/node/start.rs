@@ -105,7 +105,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         known_peers: Mutex::new(known_peers.transpose()?.unwrap_or_default()),
         member_keys: MemberKeys::load(data_dir, drey_core::NodeId(identity.node), joined_keys)?,
         process: identity::random_u64()?.max(1),
-        linked_processes: Mutex::default(),
+        linked_processes: Arc::default(),
         has_served: AtomicBool::new(false),
         is_below_disk_reserve: AtomicBool::new(false),
         index_bytes_max: MemoryPlan::current().index_bytes(),

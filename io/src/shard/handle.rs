@@ -150,7 +150,7 @@ impl ShardHandle {
     /// Returns the access rules for these members, which must be the current ones of the system
     /// group.
     pub fn access_with(&self, members: Arc<Members>) -> AccessRules {
-        self.node.shared.trust.access(members, true, true)
+        self.node.shared.trust.access(members, true, true, self.node.shared.reach())
     }
 
     /// Returns whether clients must use TLS.

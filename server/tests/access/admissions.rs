@@ -179,7 +179,7 @@ fn a_member_that_has_missed_the_first_token_serves_nobody_without_one() {
     site.cluster.wait_until_listening(2);
     let address = site.cluster.address(2).parse().unwrap();
     let read = || Client::connect_at_once(address).get("/v1/buckets/default/keys/k?read=local");
-    read().error(503, "not_ready");
+    assert!(read().error(503, "not_ready").contains("not reachable: n1"));
     site.cluster.start_node(0);
     until("the member has caught up", || {
         let status = read().status;

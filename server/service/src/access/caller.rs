@@ -24,7 +24,7 @@ use http::{HeaderMap, HeaderValue, header};
 use super::issuers::verification::{self, UNKNOWN_KEY};
 use super::logins::{session_id, token_in_session};
 use super::principal::Principal;
-use super::rights::{NO_ADMINISTRATOR_YET, NOT_KNOWN_YET, ONLY_REDIS, Rights};
+use super::rights::{NO_ADMINISTRATOR_YET, NOT_KNOWN_YET, ONLY_REDIS, Rights, awaits_quorum};
 use crate::ownership::KnownSessions;
 
 /// The client at the other end of a connection. Clones are cheap.
@@ -396,7 +396,7 @@ impl Caller {
             {
                 Err(Error::PermissionDenied(format!("{} has no grant for any bucket", identity.user().name)))
             }
-            Rights::Status => Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
+            Rights::Status => Err(awaits_quorum(rules)),
             _ => self.authenticate(rules),
         }
     }
@@ -404,7 +404,7 @@ impl Caller {
     /// Fails if the caller may only see the state of the node, because that does not know its rights yet.
     pub(crate) fn check_rights_are_known(&self, rules: &AccessRules) -> Result<(), Error> {
         if !rules.is_certain && matches!(self.rights(rules), Rights::Status) {
-            return Err(Error::NotReady(NOT_KNOWN_YET.to_owned()));
+            return Err(awaits_quorum(rules));
         }
         Ok(())
     }
@@ -491,7 +491,7 @@ impl Caller {
     ) -> Result<(), Error> {
         match (self.rights(rules), required) {
             (Rights::None(_), _) => self.authenticate(rules),
-            (Rights::Status, Some(_)) => Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
+            (Rights::Status, Some(_)) => Err(awaits_quorum(rules)),
             (Rights::Identity(identity), Some((permission, bucket))) => {
                 // A stream shows its token only once.
                 identity.note_use();
@@ -527,7 +527,7 @@ impl Caller {
             Rights::All => return Ok(()),
             Rights::Identity(identity) if identity.user().is_admin => return Ok(()),
             Rights::None(_) => return self.authenticate(rules),
-            Rights::Status => return Err(Error::NotReady(NOT_KNOWN_YET.to_owned())),
+            Rights::Status => return Err(awaits_quorum(rules)),
             Rights::Identity(identity) => format!("{} is no administrator", identity.user().name),
             Rights::Buckets if rules.has_secret => NEEDS_SECRET.to_owned(),
             Rights::Buckets if rules.requires_certificates => NEEDS_NODE_CERTIFICATE.to_owned(),

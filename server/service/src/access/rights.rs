@@ -43,6 +43,13 @@ const REVOKED_CERTIFICATE: &str = "the certificate is revoked";
 pub(super) const ONLY_REDIS: &str =
     "the identity has rules for the commands of Redis, so it can use only that protocol";
 pub(super) const NOT_KNOWN_YET: &str = "it does not know yet who may use the cluster, and learns that from a quorum";
+
+/// Returns the refusal of a caller that has [`Rights::Status`], and so may know which members are missing.
+pub(super) fn awaits_quorum(rules: &AccessRules) -> drey_core::Error {
+    let missing = rules.unreachable_members();
+    let hint = if missing.is_empty() { String::new() } else { format!("; not reachable: {}", missing.join(", ")) };
+    drey_core::Error::NotReady(format!("{NOT_KNOWN_YET}{hint}"))
+}
 pub(super) const NO_ADMINISTRATOR_YET: &str = "the cluster has no administrator yet";
 impl Caller {
     pub(super) fn rights(&self, rules: &AccessRules) -> Rights {
