@@ -189,7 +189,9 @@ def login(name: str, address: str, token: str) -> None:
     # Not every node knows the token at once.
     wait_until(lambda: all(ask(address, "POST", "/login", body, **page).status == 200 for _ in range(3)),
                f"{name}: a login under a domain name")
-    cookie = ask(address, "POST", "/login", body, **page).headers["Set-Cookie"].split(";")[0]
+    reply = ask(address, "POST", "/login", body, **page)
+    cookie = reply.headers["Set-Cookie"].split(";")[0]
+    page["Drey_Dashboard"] = json.load(reply)["session_key"]
     written = ask(address, "PUT", "/kv/a", b'{"value": "b"}', Cookie=cookie, **page)
     check(written.status == 200, f"{name}: the dashboard under a domain name writes after a login")
     check(ask(address, "GET", "/kv/a").status == 401, f"{name}: the next client needs its own token")

@@ -131,6 +131,7 @@ fn keys_rotate_and_outlast_an_outage_of_their_issuer() {
     provider.published.lock().unwrap().is_down = true;
     site.cluster.kill(0);
     site.cluster.start_node(0);
+    site.cluster.wait_until_listening(0);
     until("the node reports the outage", || site.admin("issuer ls")[0]["failure"].to_string().contains("503"));
     assert!(can_read(&site, &tokens[1]));
     let refused = site.run(&site.root, &format!("issuer create other --url {} --audience drey", provider.url));
