@@ -68,8 +68,8 @@
 # secret, a node on a loopback address accepts members without TLS, too.
 #allow-plaintext: false
 
-# Serve clients without a token or certificate, too: they may use all buckets. They keep these
-# rights when the cluster has tokens, so use it only while you introduce those.
+# Serve clients without a token or certificate, too: they may use all buckets. Anonymous clients
+# keep these rights when the cluster has tokens. Use this option only while you introduce tokens.
 #allow-anonymous: false
 
 # Serve clients without credentials until the cluster has a token. A node on a loopback address or

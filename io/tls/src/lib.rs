@@ -19,6 +19,7 @@ mod keyring;
 mod login;
 mod member_key;
 mod pem_files;
+mod random;
 mod secret;
 mod split_session;
 mod token;
@@ -41,7 +42,8 @@ pub mod internal {
         admission_name, admission_name_in, revocation_of, serial_and_name, serial_and_name_in, spiffe_id,
     };
     pub use crate::login::Login;
-    pub use crate::member_key::{MemberKey, PublicKey, SIGNATURE_BYTES, random_bytes};
+    pub use crate::member_key::{MemberKey, PublicKey, SIGNATURE_BYTES};
+    pub use crate::random::random_bytes;
     pub use crate::split_session::SplitSession;
 }
 

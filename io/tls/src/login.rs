@@ -10,7 +10,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::rand::{SecureRandom, SystemRandom};
 
 use crate::{SecretError, hash_token};
 
@@ -37,8 +36,7 @@ fn key_of(hash: &[u8; 32]) -> LessSafeKey {
 impl Login {
     /// Returns the text of a new login. The name has at most 255 bytes.
     pub fn issue(name: &str, token: &[u8], expires_ms: u64, idle_ms: u64) -> Result<String, SecretError> {
-        let mut nonce = [0; NONCE_LEN];
-        SystemRandom::new().fill(&mut nonce).map_err(|_| SecretError::NoRandomness)?;
+        let nonce = crate::random::random_bytes::<NONCE_LEN>()?;
         let mut login = Login { name: name.to_owned(), expires_ms, idle_ms, nonce, sealed: token.to_vec() };
         let header = login.header();
         key_of(&hash_token(token))

@@ -1,9 +1,6 @@
 //! The key pair with which a member proves who it is on a link without TLS.
 
-use ring::rand::{SecureRandom, SystemRandom};
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
-
-use crate::SecretError;
 
 /// The length of a signature.
 pub const SIGNATURE_BYTES: usize = 64;
@@ -13,13 +10,6 @@ pub type PublicKey = [u8; 32];
 
 /// An Ed25519 key pair.
 pub struct MemberKey(Ed25519KeyPair);
-
-/// Returns bytes that nobody can predict.
-pub fn random_bytes<const N: usize>() -> Result<[u8; N], SecretError> {
-    let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).map_err(|_| SecretError::NoRandomness)?;
-    Ok(bytes)
-}
 
 impl MemberKey {
     /// Returns the key pair that follows from a secret seed.

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use ring::rand::{SecureRandom, SystemRandom};
 use thiserror::Error;
+
+use crate::random::random_bytes;
 
 /// The shortest secret: 256 random bits in Base64.
 const LENGTH_MIN: usize = 43;
@@ -61,9 +62,7 @@ pub enum SecretError {
 impl ClusterSecret {
     /// Generates a random secret of 256 bits.
     pub fn generate() -> Result<ClusterSecret, SecretError> {
-        let mut bytes = [0; 32];
-        SystemRandom::new().fill(&mut bytes).map_err(|_| SecretError::NoRandomness)?;
-        Ok(ClusterSecret(URL_SAFE_NO_PAD.encode(bytes)))
+        Ok(ClusterSecret(URL_SAFE_NO_PAD.encode(random_bytes::<32>()?)))
     }
 
     /// Checks a secret that an operator has chosen.

@@ -5,7 +5,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::digest;
 
-use crate::member_key::random_bytes;
+use crate::random::random_bytes;
 use crate::secret::SecretError;
 
 /// The prefix of each generated token, by which tools find tokens in the wrong places.

@@ -1,8 +1,9 @@
 //! The keys by which the members of a cluster without a secret recognize each other.
 //!
-//! Each node has a key pair of its own, and *pins* the public key of each other member. The pins are enforced once
-//! the cluster has a token or an admitted certificate, and all members support them. Before that, a pin follows the latest link. A node learns a
-//! missing pin from another member, or from the program that answers at the member's address.
+//! Each node has a key pair of its own, and *pins* the public key of each other member. A node
+//! enforces its pins once all members support them, and the cluster has a token or an admitted
+//! certificate. Before that, a pin follows the latest link. A node learns a missing pin from
+//! another member, or from the program that answers at the member's address.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

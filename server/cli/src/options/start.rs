@@ -109,7 +109,8 @@ pub struct StartArgs {
     pub allow_plaintext: bool,
     /// Serve clients without a token or certificate, too: they may use all buckets
     ///
-    /// They keep these rights when the cluster has tokens, so use it only while you introduce those.
+    /// Anonymous clients keep these rights when the cluster has tokens. Use this option only while
+    /// you introduce tokens.
     #[arg(long, env = "DREY_ALLOW_ANONYMOUS", hide_env_values = true)]
     pub allow_anonymous: bool,
     /// Serve clients without credentials until the cluster has a token
