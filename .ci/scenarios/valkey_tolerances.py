@@ -158,9 +158,6 @@ def events_agree(command: Command, of_valkey: list[Event], of_drey: list[Event],
         # Plain changes of several keys come in the order of the keys.
         case [b"DEL" | b"MSETNX", *_]:
             return set(expected) == set(of_drey)
-        # A time in the past deletes fields, with the event of Redis.
-        case [b"HEXPIRE", key, b"0", *_] if expected:
-            return of_drey == [(b"hdel", key), *expected[1:]]
         # A trim that removes nothing sends nothing.
         case [b"LTRIM", *_] if not has_shrunk:
             return not of_drey

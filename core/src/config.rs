@@ -49,12 +49,17 @@ impl Config {
         self.timing.join_timeout_ms = join_timeout_ms;
     }
 
+    /// Returns how many shards have a group, and so a log. They are the first ones.
+    pub fn shards_with_groups(&self) -> u32 {
+        self.shards.min(self.groups + 1)
+    }
+
     /// The settings of the log.
     pub fn log_config(&self) -> crate::log::LogConfig {
         crate::log::LogConfig {
             cluster: self.cluster,
             node: self.node,
-            shards: self.shards,
+            shards: self.shards_with_groups(),
             segment_bytes: self.log.segment_bytes,
         }
     }

@@ -105,7 +105,7 @@ pub struct IndexMemory {
 
 impl IndexMemory {
     /// Returns the new level, if the last one was `before`. A level ends a quarter below the size at which it began.
-    fn level(self, before: DiskSpaceLevel) -> DiskSpaceLevel {
+    pub fn level(self, before: DiskSpaceLevel) -> DiskSpaceLevel {
         let has_reached = |level, bytes: u64| self.used_bytes > if before >= level { bytes - bytes / 4 } else { bytes };
         if has_reached(DiskSpaceLevel::Exhausted, self.max_bytes.saturating_mul(INDEX_PARTS_EXHAUSTED)) {
             DiskSpaceLevel::Exhausted

@@ -57,6 +57,7 @@
 )]
 
 pub mod archive;
+mod budget;
 mod clock_report;
 mod codec;
 pub mod collection;
@@ -115,6 +116,7 @@ pub use types::{
 pub mod internal {
     pub use crate::archive::loader::{Load, Loader};
     pub use crate::archive::unfinished_buckets::random_unfinished_names;
+    pub use crate::budget::Budget;
     pub use crate::codec::Variants;
     pub use crate::collection::parts::Parts;
     pub use crate::copies::{
@@ -164,6 +166,11 @@ pub mod internal {
     pub mod regions {
         pub use crate::system::regions::{ForcedPromotion, RegionChange, Regions, check_region};
         pub use crate::wire::fence::{Fence, FenceVerdict};
+    }
+
+    /// What carries a fence to a cluster without a link.
+    pub mod fencing {
+        pub use crate::system::fencing::{Fencing, FormerMember, Succession};
     }
 
     /// What a write does with keys.

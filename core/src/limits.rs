@@ -109,6 +109,9 @@ pub const CHANGES_EXAMINED_MAX: usize = 20_000;
 pub const HISTORY_MS_MIN: u64 = 1_000;
 /// The longest such time.
 pub const HISTORY_MS_MAX: u64 = TTL_MS_MAX;
+/// The time that means "forever". The next one, [`HISTORY_MS_MAX`], means "until compacted": it is that of a new keyspace,
+/// and the only one with which the compaction of an etcd client removes changes.
+pub const HISTORY_FOREVER_MS: u64 = HISTORY_MS_MAX - 1;
 /// The maximum size of the keys and values that one write replaces in a bucket with history.
 pub const HISTORY_WRITE_BYTES_MAX: u64 = 128 << 20;
 /// How many times its maximum size the history of a bucket may have. That leaves room to fill it,
@@ -158,13 +161,17 @@ pub const SESSION_REPLIES_MAX: u64 = 1024;
 /// The maximum size of the replies that a group keeps for its sessions. Above it, the tenant that
 /// has most loses replies or sessions.
 pub const SESSION_REPLY_BYTES_PER_GROUP_MAX: usize = 32 << 20;
-/// How long a group remembers the reply to a write with an idempotency key, in milliseconds.
+/// How long a group remembers an idempotency key, in milliseconds.
 pub const IDEMPOTENCY_KEY_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
-/// The maximum number of idempotency keys that a group remembers. Above it, it forgets the oldest
-/// of the tenant that has most.
+/// A group that has more idempotency keys than this forgets the oldest ones earlier.
+pub const IDEMPOTENCY_KEYS_KEPT_LONG_MAX: u64 = 4_000_000;
+/// How long a group remembers an idempotency key, however many it has, in milliseconds.
+pub const IDEMPOTENCY_KEY_MS_MIN: u64 = 60 * 60 * 1_000;
+/// The maximum number of large replies that a group keeps for idempotency keys. Above it, it
+/// forgets the oldest of the tenant that has most.
 pub const IDEMPOTENCY_KEYS_MAX: usize = 10_000;
-/// The maximum size of the replies that a group keeps for idempotency keys. Above it, it forgets
-/// the oldest of the tenant that has most.
+/// The maximum size of those replies. Above it, the group forgets the oldest of the tenant that has
+/// most.
 pub const IDEMPOTENCY_REPLY_BYTES_MAX: usize = 8 << 20;
 /// The maximum size of the commands in a Raft entry. A turn with more commands makes several
 /// entries, and a larger command travels in pieces.

@@ -189,6 +189,15 @@ groups:
           action: Close idle clients, spread them over the nodes, or raise the limit.
           runbook: docs/overload.md#connections-are-refused
 
+      - alert: DreyWritesWillStop
+        expr: drey_write_limits_near{job="drey"} + drey_write_limits_reached{job="drey"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is near or at its limit {{ $labels.limit }}, which stops writes"
+          action: "`drey cluster` names the node or the bucket, and the next step."
+          runbook: docs/findings.md#findings
+
       - alert: DreyCredentialExpires
         expr: drey_findings{job="drey", kind=~"certificate_ends|token_ends"} > 0
         for: 5m

@@ -89,6 +89,17 @@ tests:
         exp_samples:
           - {labels: '{instance="a"}', value: 2}
 
+  - name: the indexes of one node near their limit, and then reach it
+    interval: 1m
+    input_series:
+      - {series: 'drey_write_limits_near{job="drey", instance="a", limit="index_bytes"}', values: 1x3 0x12}
+      - {series: 'drey_write_limits_reached{job="drey", instance="a", limit="index_bytes"}', values: 0x3 1x12}
+    promql_expr_test:
+      - expr: count by (limit) (ALERTS{alertname="DreyWritesWillStop", alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{limit="index_bytes"}', value: 1}
+
   - name: one node cannot refresh the keys of an issuer
     interval: 1m
     input_series:

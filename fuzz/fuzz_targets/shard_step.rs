@@ -94,7 +94,13 @@ impl TestShard {
             scrub: ScrubLimits::default(),
         };
         let now = Tick { mono_ms: 1000, wall_ms: 0 };
-        let log = RecoveredLog { next_epoch: 1, groups: Default::default(), segments: Vec::new(), seals: Vec::new() };
+        let log = RecoveredLog {
+            next_epoch: 1,
+            groups: Default::default(),
+            segments: Vec::new(),
+            seals: Vec::new(),
+            tails: Vec::new(),
+        };
         let (shard, worker) = start_shard(config, 1, now, &log, MemoryStore::new()).expect("an empty start");
         let mut inbox = Inbox::default();
         inbox.push(Input::PeerUp(NodeId(2), FORMAT));

@@ -134,11 +134,14 @@ pub mod internal {
     pub use crate::node::key_counts::{KeyCount, recent_count};
     pub use crate::node::known_indexes::{Fingerprint, IndexSaver, IndexUse, KnownIndexes};
     pub use crate::node::program_state::state_of;
+    pub use crate::node::promotion::{accept_ballot, begin_forced_promotion, lowest_ballot, promotion_vote};
     pub use crate::node::readiness::Contact;
     #[cfg(feature = "join")]
     pub use crate::node::rehearsal::rehearse_start;
-    pub use crate::node::standby::{Standby, begin_forced_promotion};
+    pub use crate::node::signed_fence::{hear_signed_fence, saved_public_key, signed_fence};
+    pub use crate::node::standby::Standby;
     pub use crate::node::start::accept;
+    pub use crate::peers::successors::await_first_round;
     pub use crate::read_pool::client_of;
     pub use crate::released::{names_full_disk, remedy_in};
     pub use crate::runtime::stalls::ReadTime;
@@ -210,9 +213,9 @@ pub mod internal {
         node.shared.metrics.iter().map(|shard| shard.log_writes.progress()).collect()
     }
 
-    /// Returns whether a node has less free disk space than its reserve.
-    pub fn is_below_disk_reserve(node: &crate::NodeHandle) -> bool {
-        node.shared.is_below_disk_reserve.load(std::sync::atomic::Ordering::Relaxed)
+    /// Returns the memory of a node's indexes when it was last measured, and how much room for data that leaves.
+    pub fn indexes(node: &crate::NodeHandle) -> (drey_core::internal::IndexMemory, drey_core::DiskSpaceLevel) {
+        *node.shared.indexes.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 
     /// Returns the traffic between a node and the other members.

@@ -13,7 +13,13 @@ use drey_io::store::{BtreeOptions, BtreeStore, LsmOptions, LsmStore};
 use support::{BATCH, GROUP, config, put};
 
 fn apply<S: Store>(group: &mut BenchmarkGroup<WallTime>, engine: &str, store: S) {
-    let log = RecoveredLog { next_epoch: 1, groups: Default::default(), segments: Vec::new(), seals: Vec::new() };
+    let log = RecoveredLog {
+        next_epoch: 1,
+        groups: Default::default(),
+        segments: Vec::new(),
+        seals: Vec::new(),
+        tails: Vec::new(),
+    };
     let now = Tick { mono_ms: 0, wall_ms: 0 };
     let (_, mut worker): (_, StorageWorker<S>) = start_shard(config(1, 1), 1, now, &log, store).expect("empty start");
     let mut index = INITIAL_LOG_POSITION.0.0;

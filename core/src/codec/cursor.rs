@@ -12,6 +12,7 @@ pub(crate) const TRUNCATED: DecodeError = DecodeError("the bytes end too early")
 pub struct DecodeError(pub &'static str);
 
 /// A position in a buffer. Numbers are little-endian.
+#[derive(Clone)]
 pub(crate) struct Cursor {
     rest: Bytes,
 }

@@ -39,8 +39,9 @@ pub(crate) fn run(
     let mut overlay = Overlay::on(source, Waiters::default(), FORMAT);
     overlay.begin_task(task);
     let outcome = interpreter.run(task, &mut overlay);
-    match overlay.take_reads().failure.transpose().ok()?.map_or(outcome, Outcome::Failed) {
-        _ if overlay.writes() > 0 => None,
+    let reads = overlay.take_reads();
+    match reads.failure.transpose().ok()?.map_or(outcome, Outcome::Failed) {
+        _ if overlay.writes() > 0 || reads.awaits_expiry => None,
         Outcome::Replied(reply) | Outcome::Stopped(reply) => Some(Ok(reply)),
         Outcome::Failed(error) => Some(Err(error)),
         Outcome::Unsupported => None,

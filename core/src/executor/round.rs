@@ -12,6 +12,7 @@ use super::{Interpreter, Outcome, Overlay, Task, Turns};
 use crate::collection::Edits;
 use crate::collection::write::{Expected, Step};
 use crate::error::Error;
+use crate::executor::internal::TaskView;
 use crate::knobs::Knob;
 use crate::limits::{FORMER_VALUE_BYTES_MAX, KEPT_REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::machine::deletions::RoundDeletions;
@@ -130,6 +131,8 @@ pub struct FinishedRound {
     pub(crate) predecessor: Option<u64>,
     /// Its own effects, if the next round may run on them.
     pub(crate) effects: Option<Predecessor>,
+    /// Whether the first task of `rest` has met something that has expired.
+    pub(crate) awaits_expiry: bool,
 }
 
 /// The write of a round, or one task's part of it.
@@ -212,8 +215,18 @@ impl Round {
         let write = RoundWrite { is_below_bound: source.is_below_bound(), ..RoundWrite::default() };
         let mut overlay = Overlay::on(source, waiters, format);
         let (ran, failure, waiters, woken, effects) = Default::default();
-        let mut round =
-            FinishedRound { executor, ran, rest: tasks, write, failure, waiters, woken, predecessor, effects };
+        let mut round = FinishedRound {
+            executor,
+            ran,
+            rest: tasks,
+            write,
+            failure,
+            waiters,
+            woken,
+            predecessor,
+            effects,
+            awaits_expiry: false,
+        };
         let bytes = round.run_tasks(size, &mut overlay, interpreter).map_err(|error| round.failure = Some(error));
         round.woken = overlay.take_woken();
         round.write.receipts.default_ttl_ms = overlay.assumed_default_ttl_ms().filter(|_| format >= FORMAT_WITH_BOUNDS);
@@ -251,6 +264,12 @@ impl FinishedRound {
             overlay.begin_task(&queued.task);
             let outcome = interpreter.run(&queued.task, overlay);
             let reads = overlay.take_reads();
+            if reads.awaits_expiry {
+                self.rest.put_back(queued.task.owner, queued);
+                self.awaits_expiry = true;
+                overlay.set_pending(Writes::default());
+                return Ok(None);
+            }
             let advance = overlay.advance.take();
             let outcome =
                 reads.failure.transpose()?.map_or_else(|| within_limit(outcome, reply_bytes_max), Outcome::Failed);
@@ -264,6 +283,11 @@ impl FinishedRound {
                 overlay.set_pending(Writes::default());
                 break;
             };
+            // A write has one version, so a history would lack the earlier value.
+            if overlay.has_history() && overlay.rewrites_earlier_task() {
+                self.rest.put_back(queued.task.owner, queued);
+                return Ok(None);
+            }
             let Edits { adds_data, compare, steps } = overlay.end_task();
             let compared_bytes: usize = compare.iter().map(|Expected { key, .. }| key.as_bytes().len()).sum();
             let bytes =

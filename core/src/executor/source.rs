@@ -16,9 +16,10 @@ use crate::collection::internal::steps_for;
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{SCAN_PAGE_ENTRIES_MAX, SCAN_PAGE_READ_BYTES_MAX, TASK_PAGE_BYTES_MAX, TASK_READ_BYTES_MAX};
+use crate::machine::absent_keys::{self, AbsentKeys};
 use crate::machine::deletions::{Deletions, TaskPosition};
 use crate::machine::keys::DataPrefix;
-use crate::machine::{Failure, ScanEnd, StoredPages, ValueRecord};
+use crate::machine::{Catalog, Failure, ScanEnd, StoredPages, ValueRecord};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::typed::Entry;
 use crate::sorted::SortedMap;
@@ -59,8 +60,10 @@ pub(super) struct ViewHead {
 /// The time of a round, on the clock of its group.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Moment {
-    /// The time at which it begins. Keys exist until the view has seen them expire.
+    /// The time at which it begins. A task that meets a key which has expired by then waits, and runs again.
     Present(u64),
+    /// The same for tasks that have waited. Keys exist until the view has seen them expire.
+    AfterExpiries(u64),
     /// The same for a round that counts only if its write succeeds. That write is later, so it would lose against a key
     /// that has expired by now. Such a key does not exist, which the write compares.
     BeforeWrite(u64),
@@ -71,7 +74,10 @@ pub(crate) enum Moment {
 impl Moment {
     fn clock_ms(self) -> u64 {
         match self {
-            Moment::Present(clock_ms) | Moment::BeforeWrite(clock_ms) | Moment::Future(clock_ms) => clock_ms,
+            Moment::Present(clock_ms)
+            | Moment::AfterExpiries(clock_ms)
+            | Moment::BeforeWrite(clock_ms)
+            | Moment::Future(clock_ms) => clock_ms,
         }
     }
 }
@@ -162,9 +168,12 @@ impl Pages for ViewPages {
 #[derive(Default)]
 pub(super) struct Reads {
     pub bytes: usize,
+    /// Whether it has read what no comparison covers: a range, or the mark of an absent key.
     pub has_scanned: bool,
     /// When the first of the keys that it has found expires.
     pub first_expiry_ms: Option<u64>,
+    /// Whether it has met something that has expired, and must wait for the entry that removes it.
+    pub awaits_expiry: bool,
     /// Why a read has failed. After an error of the store, the shard must stop.
     pub failure: Option<Result<Error, StoreError>>,
 }
@@ -297,6 +306,14 @@ impl Source {
         Some(&self.view.catalog(self.group).ok()?.deletions)
     }
 
+    pub(super) fn absent_keys(&self) -> Option<&AbsentKeys> {
+        Some(&self.view.catalog(self.group).ok()?.absent_keys)
+    }
+
+    pub(super) fn fingerprint(&self, key: &Key) -> u64 {
+        absent_keys::fingerprint(&self.bucket, key.as_bytes())
+    }
+
     /// Returns None if the bucket does not exist.
     pub(super) fn was_deleted_since(&self, key: &Key, data_version: Version, pop: TaskPosition) -> Option<bool> {
         let (present, _) = self.position(0)?;
@@ -337,13 +354,16 @@ impl Source {
         self.share_memory_with_pages()?;
         let Some(record) = record else { return Ok(None) };
         let head = self.reads.check(record.head(key).map(Ok))?;
+        self.await_expiry_at(head.as_ref().and_then(|head| head.sweep_ms))?;
         let head = head.map(|head| ViewHead { head, view: Arc::clone(&self.view) });
         let now_ms = self.clock().now_ms;
         let catalog = self.reads.check(self.view.catalog(self.group).map(Ok))?;
         let of_lease = catalog.find_lease_ttl_ms(&*self.view.store, &self.bucket, key, now_ms);
         let lease_ttl_ms = self.reads.check(Failure::split(of_lease))?;
         let entry = record.entry(key, now_ms);
-        Ok(Some((Entry { ttl_ms: lease_ttl_ms.or(entry.ttl_ms), ..entry }, head)))
+        let entry = Entry { ttl_ms: lease_ttl_ms.or(entry.ttl_ms), ..entry };
+        self.await_expiry_of(&entry)?;
+        Ok(Some((entry, head)))
     }
 
     /// Returns the entry of a key that is not being written, with the length of its value in place of that.
@@ -354,7 +374,9 @@ impl Source {
         let (record, entry) =
             reads.check(Failure::split(catalog.find_outline(&*view.store, bucket, key, now_ms)))?.unzip();
         reads.count(key.as_bytes().len())?;
-        Ok(self.unless_expired(record)?.and(entry))
+        let entry = self.unless_expired(record)?.and(entry);
+        entry.iter().try_for_each(|entry| self.await_expiry_of(entry))?;
+        Ok(entry)
     }
 
     fn find(&mut self, key: &Key) -> Result<Option<ValueRecord>, Unread> {
@@ -373,7 +395,7 @@ impl Source {
             return Ok(record);
         }
         let record = match self.moment {
-            Moment::Present(_) => record,
+            Moment::Present(_) | Moment::AfterExpiries(_) => record,
             // A history lets its keys expire one after the other.
             Moment::BeforeWrite(_) if catalog.has_history(bucket) => record,
             Moment::BeforeWrite(clock_ms) | Moment::Future(clock_ms) => {
@@ -382,7 +404,25 @@ impl Source {
         };
         let expiry_ms = record.as_ref().and_then(|record| record.expiry_ms);
         reads.first_expiry_ms = reads.first_expiry_ms.into_iter().chain(expiry_ms).min();
+        self.await_expiry_at(expiry_ms)?;
         Ok(record)
+    }
+
+    /// Ends the task if it has met something that expires at `expiry_ms`, and that time has passed.
+    fn await_expiry_at(&mut self, expiry_ms: Option<u64>) -> Result<(), Unread> {
+        let (Moment::Present(clock_ms) | Moment::BeforeWrite(clock_ms)) = self.moment else { return Ok(()) };
+        let is_shown = |catalog: &Catalog| catalog.shown_expiry_ms(&self.bucket, clock_ms).is_some();
+        if expiry_ms.is_none_or(|expiry_ms| expiry_ms > clock_ms) || !self.view.catalog(self.group).is_ok_and(is_shown)
+        {
+            return Ok(());
+        }
+        self.reads.awaits_expiry = true;
+        self.reads.check(Ok(Err(Error::NotReady("a key is about to expire".to_owned()))))
+    }
+
+    /// Like [`Source::await_expiry_at`], for an entry. That has a millisecond left if its time has passed.
+    fn await_expiry_of(&mut self, entry: &Entry) -> Result<(), Unread> {
+        self.await_expiry_at((entry.ttl_ms == Some(1)).then_some(0))
     }
 
     /// Fails if the task's keys, values and pages together are more than it may hold.
@@ -411,9 +451,11 @@ impl Source {
             reads.check(Ok(pages.check_memory()))?;
             entries.extend(page);
             if end != ScanEnd::More {
-                return Ok(entries);
+                break;
             }
         }
+        entries.iter().try_for_each(|entry| self.await_expiry_of(entry))?;
+        Ok(entries)
     }
 }
 

@@ -5,9 +5,10 @@
 //! still attests the batches before it, and searching for later batches behind a broken one is
 //! cheap.
 
+use super::correction::{WrongByte, correct_body, explanations};
 use super::record::Reader;
 use super::segment::data_end;
-use super::{BLOCK_BYTES, SegmentId};
+use super::{BLOCK_BYTES, SealWrite, SegmentId};
 
 const MAGIC: [u8; 8] = *b"dreyLOGB";
 /// The format of batches and records.
@@ -56,6 +57,8 @@ pub(super) struct BatchHeader {
     pub(super) records: u32,
     /// Covers everything behind the header, including the padding.
     pub(super) body_checksum: u32,
+    /// A second check of the records, which confirms a [correction](super::correction). Releases before 0.1.6 wrote 0.
+    pub(super) body_hash: u64,
 }
 
 /// Why there is no header at a position.
@@ -72,9 +75,13 @@ pub(super) fn padded_bytes(payload_bytes: usize) -> usize {
     (BATCH_HEADER_BYTES + payload_bytes).next_multiple_of(BLOCK_BYTES)
 }
 
+pub(super) fn body_hash(payload: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(payload)
+}
+
 impl BatchHeader {
     /// Writes the header and the checksums around the records in `batch`, which is [`padded_bytes`]
-    /// long. Fills in `body_checksum`.
+    /// long. Fills in `body_checksum` and `body_hash`.
     pub(super) fn finish(mut self, seed: u32, batch: &mut [u8]) {
         let (header, body) = batch.split_at_mut(BATCH_HEADER_BYTES);
         body[self.payload_bytes as usize..].fill(0);
@@ -100,6 +107,7 @@ impl BatchHeader {
         header[68..72].copy_from_slice(&self.records.to_le_bytes());
         header[72..76].copy_from_slice(&self.body_checksum.to_le_bytes());
         header[76..84].copy_from_slice(&self.newest.to_le_bytes());
+        header[84..92].copy_from_slice(&body_hash(&body[..self.payload_bytes as usize]).to_le_bytes());
         let checksum = crc32c::crc32c_append(seed, &header[..CHECKED_BYTES]);
         header[CHECKED_BYTES..].copy_from_slice(&checksum.to_le_bytes());
     }
@@ -107,6 +115,27 @@ impl BatchHeader {
     /// The size of the batch in its segment.
     pub(super) fn padded_bytes(&self) -> usize {
         padded_bytes(self.payload_bytes as usize)
+    }
+}
+
+/// A batch in which one byte was wrong.
+pub(super) struct CorrectedBatch {
+    pub(super) header: BatchHeader,
+    /// The whole batch, as it was written.
+    pub(super) bytes: Vec<u8>,
+    pub(super) wrong_position: usize,
+}
+
+impl CorrectedBatch {
+    pub(super) fn payload(&self) -> &[u8] {
+        &self.bytes[BATCH_HEADER_BYTES..][..self.header.payload_bytes as usize]
+    }
+
+    /// Returns the write that replaces the block with the wrong byte.
+    pub(super) fn repair(&self) -> SealWrite {
+        let start = self.wrong_position / BLOCK_BYTES * BLOCK_BYTES;
+        let bytes = self.bytes[start..][..BLOCK_BYTES].to_vec();
+        SealWrite { segment: self.header.segment, offset: self.header.offset + start as u64, bytes }
     }
 }
 
@@ -132,8 +161,45 @@ impl<'a> Batches<'a> {
 
     /// Returns the header at `offset`, if there is an intact one whose batch fits in the segment.
     pub(super) fn header(&self, offset: u64) -> Result<BatchHeader, NoBatch> {
-        let start = usize::try_from(offset).map_err(|_| NoBatch::Invalid)?;
-        let header = self.bytes.get(start..).and_then(|rest| rest.get(..BATCH_HEADER_BYTES)).ok_or(NoBatch::Invalid)?;
+        self.decode_header(offset, self.header_bytes(offset).ok_or(NoBatch::Invalid)?)
+    }
+
+    fn header_bytes(&self, offset: u64) -> Option<&'a [u8; BATCH_HEADER_BYTES]> {
+        self.bytes.get(usize::try_from(offset).ok()?..)?.first_chunk()
+    }
+
+    /// Returns the batch with the number `sequence` at `offset`, if it is intact except for one byte.
+    pub(super) fn corrected(&self, offset: u64, sequence: u64) -> Option<CorrectedBatch> {
+        let mut header_bytes = *self.header_bytes(offset)?;
+        let mut wrong_position = None;
+        if self.decode_header(offset, &header_bytes).is_err() {
+            let WrongByte { position, bits } = self.wrong_byte_of_header(&header_bytes)?;
+            header_bytes[position] ^= bits;
+            wrong_position = Some(position);
+        }
+        let header = self.decode_header(offset, &header_bytes).ok().filter(|header| header.sequence == sequence)?;
+        let mut bytes = self.bytes.get(offset as usize..offset as usize + header.padded_bytes())?.to_vec();
+        bytes[..BATCH_HEADER_BYTES].copy_from_slice(&header_bytes);
+        let wrong_position = match wrong_position {
+            Some(position) if self.payload(&header).is_some() => position,
+            Some(_) => return None,
+            None => correct_body(self.seed, &header, &mut bytes)?,
+        };
+        Some(CorrectedBatch { header, bytes, wrong_position })
+    }
+
+    fn wrong_byte_of_header(&self, header: &[u8; BATCH_HEADER_BYTES]) -> Option<WrongByte> {
+        let (checked, checksum) = header.split_last_chunk::<4>()?;
+        let stored = u32::from_le_bytes(*checksum);
+        let difference = (crc32c::crc32c_append(self.seed, checked) ^ stored).to_le_bytes();
+        let mut differing = difference.into_iter().enumerate().filter(|(_, bits)| *bits != 0);
+        match (differing.next(), differing.next()) {
+            (Some((place, bits)), None) => Some(WrongByte { position: CHECKED_BYTES + place, bits }),
+            _ => explanations(self.seed, checked, stored).next(),
+        }
+    }
+
+    fn decode_header(&self, offset: u64, header: &[u8; BATCH_HEADER_BYTES]) -> Result<BatchHeader, NoBatch> {
         if !header.starts_with(&MAGIC) {
             return Err(NoBatch::Invalid);
         }
@@ -168,6 +234,7 @@ impl<'a> Batches<'a> {
         let records = reader.u32()?;
         let body_checksum = reader.u32()?;
         let newest = reader.u64()?;
+        let body_hash = reader.u64()?;
         let end = offset.checked_add(padded_bytes(payload_bytes as usize) as u64)?;
         let end_max = if kind == BatchKind::Seal { self.segment_bytes } else { data_end(self.segment_bytes) };
         let sensible = segment == self.segment
@@ -192,6 +259,7 @@ impl<'a> Batches<'a> {
             payload_bytes,
             records,
             body_checksum,
+            body_hash,
         }))
     }
 

@@ -142,7 +142,8 @@ fn counted(count: usize, what: &str) -> String {
 
 fn hard_state(state: &HardState) -> String {
     let vote = state.vote.map_or("no vote".to_owned(), |node| format!("a vote for node {node}"));
-    format!("term {}, {vote}, committed up to {}", state.term, state.commit)
+    let lost = state.lost.map(|(index, _)| format!(", has lost entries up to {index}")).unwrap_or_default();
+    format!("term {}, {vote}, committed up to {}{lost}", state.term, state.commit)
 }
 
 fn snapshot(meta: &SnapshotMeta) -> String {
@@ -250,7 +251,7 @@ mod tests {
 
     #[test]
     fn everything_written_is_printed_and_damage_is_named() {
-        let hard_state = HardState { term: Term(2), vote: Some(NodeId(1)), commit: LogIndex(4) };
+        let hard_state = HardState { term: Term(2), vote: Some(NodeId(1)), commit: LogIndex(4), lost: None };
         let mut bytes = written(&[
             &[Record::HardState(GROUP, hard_state), append(5, Vec::new())],
             &[append(6, commands())],

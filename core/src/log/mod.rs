@@ -22,6 +22,7 @@ use crate::storage_jobs::SnapshotMeta;
 use crate::types::{ClusterId, GroupId, LogIndex, NodeId, Term};
 
 mod batch;
+mod correction;
 mod damage;
 mod dump;
 mod group_log;
@@ -43,10 +44,10 @@ pub use group_log::GroupLog;
 pub use output::{LogOutput, LogWrite};
 pub use ranges::Ranges;
 pub use read_back::{IntactBatches, read_back};
-pub use recovery::{LogScan, RecoveredLog, SealWrite};
+pub use recovery::{LogScan, RecoveredLog, SealWrite, Tail, TailKind};
 pub use rewrite::rewrite;
 pub use segment::{SegmentHeader, SegmentId};
-pub use writer::{LogWriter, OldestSegment, UnknownCompletion};
+pub use writer::{LogWriter, OldestSegment, UnknownCompletion, segments_at_start};
 
 /// The unit of writes. A block that holds synced bytes is never written again.
 pub const BLOCK_BYTES: usize = 4096;
@@ -135,6 +136,8 @@ pub struct HardState {
     pub vote: Option<NodeId>,
     /// The last entry that is known to be committed.
     pub commit: LogIndex,
+    /// The last of the entries that the replica has acknowledged, but is known to have lost since.
+    pub lost: Option<(LogIndex, Term)>,
 }
 
 /// A statement about one group. The entries of a record follow each other without gaps.

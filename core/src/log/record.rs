@@ -15,11 +15,13 @@ const TRUNCATED: u8 = 4;
 const SNAPSHOT_INTENT: u8 = 5;
 const SNAPSHOT_DONE: u8 = 6;
 const CHECKPOINT: u8 = 7;
+/// In these two kinds, the hard state also names lost entries.
+const HARD_STATE_WITH_LOSS: u8 = 8;
+const CHECKPOINT_WITH_LOSS: u8 = 9;
 
 /// The kind, and the length of the body.
 pub(super) const RECORD_HEADER_BYTES: usize = 1 + 4;
 const GROUP_BYTES: usize = 4;
-const HARD_STATE_BYTES: usize = 3 * 8;
 /// The index of the first entry, and the number of entries.
 const ENTRIES_HEADER_BYTES: usize = 8 + 4;
 /// The term, the type, and the lengths of context and data.
@@ -40,6 +42,10 @@ pub(super) enum BadRecord {
 
 const fn entries_bytes_of(entries: usize) -> usize {
     RECORD_HEADER_BYTES + GROUP_BYTES + ENTRIES_HEADER_BYTES + entries
+}
+
+fn hard_state_bytes(state: &HardState) -> usize {
+    if state.lost.is_some() { 5 * 8 } else { 3 * 8 }
 }
 
 fn snapshot_bytes(meta: &SnapshotMeta) -> usize {
@@ -76,14 +82,14 @@ impl Record {
     /// The size of the encoding, in bytes.
     pub(super) fn encoded_bytes(&self) -> usize {
         let body = match self {
-            Record::HardState(..) => HARD_STATE_BYTES,
+            Record::HardState(_, state) => hard_state_bytes(state),
             Record::Append(_, entries) | Record::Carried(_, entries) => {
                 return entries_bytes_of(entries.iter().map(entry_bytes).sum());
             }
             Record::Truncated(..) => 16,
             Record::SnapshotIntent(_, meta) | Record::SnapshotDone(_, meta) => snapshot_bytes(meta),
             Record::Checkpoint(_, checkpoint) => {
-                HARD_STATE_BYTES + 24 + 1 + checkpoint.intent.as_ref().map_or(0, snapshot_bytes)
+                hard_state_bytes(&checkpoint.hard_state) + 24 + 1 + checkpoint.intent.as_ref().map_or(0, snapshot_bytes)
             }
         };
         RECORD_HEADER_BYTES + GROUP_BYTES + body
@@ -143,12 +149,14 @@ impl Record {
 
     fn kind(&self) -> u8 {
         match self {
+            Record::HardState(_, state) if state.lost.is_some() => HARD_STATE_WITH_LOSS,
             Record::HardState(..) => HARD_STATE,
             Record::Append(..) => APPEND,
             Record::Carried(..) => CARRIED,
             Record::Truncated(..) => TRUNCATED,
             Record::SnapshotIntent(..) => SNAPSHOT_INTENT,
             Record::SnapshotDone(..) => SNAPSHOT_DONE,
+            Record::Checkpoint(_, checkpoint) if checkpoint.hard_state.lost.is_some() => CHECKPOINT_WITH_LOSS,
             Record::Checkpoint(..) => CHECKPOINT,
         }
     }
@@ -164,7 +172,7 @@ impl Record {
         let mut reader = Reader(payload);
         for _ in 0..count {
             let (kind, body) = reader.frame().ok_or(BadRecord::Malformed)?;
-            if !(HARD_STATE..=CHECKPOINT).contains(&kind) {
+            if !(HARD_STATE..=CHECKPOINT_WITH_LOSS).contains(&kind) {
                 return Err(BadRecord::UnknownKind(kind));
             }
             let mut body = Reader(body);
@@ -183,6 +191,10 @@ fn put_hard_state(out: &mut &mut [u8], state: &HardState) {
     // No node has the id 0.
     out.put_u64_le(state.vote.map_or(0, |node| node.0));
     out.put_u64_le(state.commit.0);
+    if let Some((index, term)) = state.lost {
+        out.put_u64_le(index.0);
+        out.put_u64_le(term.0);
+    }
 }
 
 fn put_entries(out: &mut &mut [u8], entries: &[LogEntry]) {
@@ -251,21 +263,27 @@ impl<'a> Reader<'a> {
     fn record(&mut self, kind: u8) -> Option<Record> {
         let group = GroupId(self.u32()?);
         Some(match kind {
-            HARD_STATE => Record::HardState(group, self.hard_state()?),
+            HARD_STATE | HARD_STATE_WITH_LOSS => {
+                Record::HardState(group, self.hard_state(kind == HARD_STATE_WITH_LOSS)?)
+            }
             APPEND => Record::Append(group, self.entries()?),
             CARRIED => Record::Carried(group, self.entries()?),
             TRUNCATED => Record::Truncated(group, LogIndex(self.u64()?), Term(self.u64()?)),
             SNAPSHOT_INTENT => Record::SnapshotIntent(group, self.snapshot()?),
             SNAPSHOT_DONE => Record::SnapshotDone(group, self.snapshot()?),
-            CHECKPOINT => Record::Checkpoint(group, self.checkpoint()?),
+            CHECKPOINT | CHECKPOINT_WITH_LOSS => {
+                Record::Checkpoint(group, self.checkpoint(kind == CHECKPOINT_WITH_LOSS)?)
+            }
             _ => return None,
         })
     }
 
-    fn hard_state(&mut self) -> Option<HardState> {
+    fn hard_state(&mut self, has_loss: bool) -> Option<HardState> {
         let term = Term(self.u64()?);
         let vote = Some(NodeId(self.u64()?)).filter(|node| node.0 != 0);
-        Some(HardState { term, vote, commit: LogIndex(self.u64()?) })
+        let commit = LogIndex(self.u64()?);
+        let lost = if has_loss { Some((LogIndex(self.u64()?), Term(self.u64()?))) } else { None };
+        Some(HardState { term, vote, commit, lost })
     }
 
     fn entries(&mut self) -> Option<Vec<LogEntry>> {
@@ -292,8 +310,8 @@ impl<'a> Reader<'a> {
         Some(SnapshotMeta { index: LogIndex(index), term: Term(term), configuration })
     }
 
-    fn checkpoint(&mut self) -> Option<GroupCheckpoint> {
-        let hard_state = self.hard_state()?;
+    fn checkpoint(&mut self, has_loss: bool) -> Option<GroupCheckpoint> {
+        let hard_state = self.hard_state(has_loss)?;
         let truncated = (LogIndex(self.u64()?), Term(self.u64()?));
         let last = LogIndex(self.u64()?);
         let intent = match self.u8()? {
@@ -330,7 +348,9 @@ mod tests {
     }
 
     fn any_hard_state() -> impl Strategy<Value = HardState> {
-        (any::<u64>(), prop::option::of(1..=u64::MAX), any::<u64>()).prop_map(|(term, vote, commit)| HardState {
+        let fields = (any::<u64>(), prop::option::of(1..=u64::MAX), any::<u64>(), any::<Option<(u64, u64)>>());
+        fields.prop_map(|(term, vote, commit, lost)| HardState {
+            lost: lost.map(|(index, term)| (LogIndex(index), Term(term))),
             term: Term(term),
             vote: vote.map(NodeId),
             commit: LogIndex(commit),
@@ -421,8 +441,8 @@ mod tests {
     #[test]
     fn a_new_kind_is_distinguished_from_damage() {
         let mut bytes = encode(&[Record::Truncated(GroupId(1), LogIndex(2), Term(3))]);
-        bytes[0] = CHECKPOINT + 1;
-        assert_eq!(Record::decode_all(&bytes, 1), Err(BadRecord::UnknownKind(CHECKPOINT + 1)));
+        bytes[0] = CHECKPOINT_WITH_LOSS + 1;
+        assert_eq!(Record::decode_all(&bytes, 1), Err(BadRecord::UnknownKind(bytes[0])));
     }
 
     #[test]

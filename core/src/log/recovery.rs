@@ -1,8 +1,9 @@
 //! Recovery at the start of a node: reads the segments, and returns the state of each group or the
 //! damage that prevents it.
 //!
-//! A chain's first broken batch is an unfinished tail if no later batch attests it. The tail is cut
-//! off by a seal in its place. Anything else that is broken and still needed is damage, and
+//! A chain's first broken batch is an unfinished tail if no later batch attests it. Unless a
+//! [correction](super::correction) completes it, the tail is cut off by a seal in its place.
+//! Anything else that is broken and still needed is damage, and
 //! recovery does not guess.
 
 use std::collections::BTreeMap;
@@ -36,8 +37,30 @@ pub struct RecoveredLog {
     /// [`LogOutput::ReleaseEarlierEpochs`](super::LogOutput::ReleaseEarlierEpochs).
     pub segments: Vec<SegmentId>,
     /// Must be written before the node writes or sends anything that depends on the recovered
-    /// state.
+    /// state, in this order. The block of a corrected batch comes before the seal that attests it.
     pub seals: Vec<SealWrite>,
+    /// The last batches that were not intact.
+    pub tails: Vec<Tail>,
+}
+
+/// The last batch of a chain, which was not intact.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Tail {
+    /// The file.
+    pub segment: SegmentId,
+    /// The position in the file, in bytes.
+    pub offset: u64,
+    /// What recovery has done with the batch.
+    pub kind: TailKind,
+}
+
+/// What recovery does with a last batch that is not intact.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TailKind {
+    /// One byte was wrong, and the batch is kept.
+    Corrected,
+    /// The batch is incomplete, and is dropped.
+    Cut,
 }
 
 /// Ends a chain behind its last good batch. The caller syncs the segment, writes this, and syncs it
@@ -91,8 +114,9 @@ impl LogScan {
         if let Some(damage) = needed().find_map(Chain::damage) {
             return Err(damage);
         }
-        let seals =
-            needed().filter_map(Chain::seal).map(|header| SealWrite::new(self.cluster, self.node, header)).collect();
+        let seals = needed().filter_map(Chain::seal).map(|header| SealWrite::new(self.cluster, self.node, header));
+        let seals = needed().flat_map(Chain::repairs).cloned().chain(seals).collect();
+        let tails = needed().flat_map(Chain::tails).collect();
         let last = self.segments.last();
         let next_epoch = last.map_or(0, |last| last.epoch).checked_add(1);
         let next_epoch = next_epoch.ok_or_else(|| Damage {
@@ -109,7 +133,7 @@ impl LogScan {
                 groups.insert(group, log);
             }
         }
-        Ok(RecoveredLog { next_epoch, groups, segments: self.segments, seals })
+        Ok(RecoveredLog { next_epoch, groups, segments: self.segments, seals, tails })
     }
 
     /// The last epoch in which all shards have carried everything over. Earlier epochs may be
@@ -160,6 +184,7 @@ mod tests {
             payload_bytes: payload.len() as u32,
             records: 1,
             body_checksum: 0,
+            body_hash: 0,
         };
         change(&mut header);
         let batch = &mut bytes[BLOCK_BYTES..2 * BLOCK_BYTES];

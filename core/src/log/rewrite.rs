@@ -62,7 +62,7 @@ mod tests {
     fn a_rewritten_log_replaces_all_earlier_files() {
         let (cluster, node) = (ClusterId(5), NodeId(6));
         let of = |groups: u32, index: u64| -> BTreeMap<GroupId, GroupLog> {
-            let hard_state = HardState { term: Term(3), vote: Some(node), commit: LogIndex(index) };
+            let hard_state = HardState { term: Term(3), vote: Some(node), commit: LogIndex(index), lost: None };
             let truncated = (LogIndex(index), Term(2));
             let log = GroupLog { hard_state, truncated, ..GroupLog::default() };
             (0..groups).map(|group| (GroupId(group), log.clone())).collect()

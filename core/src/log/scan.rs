@@ -12,7 +12,7 @@ use super::batch::{BatchHeader, BatchKind, Batches, NoBatch};
 use super::group_log::GroupLogBuilder;
 use super::record::BadRecord;
 use super::segment::{NoHeader, SegmentHeader, checksum_seed};
-use super::{BLOCK_BYTES, Damage, DamageKind, Record, SEGMENT_BYTES_MAX, SegmentId};
+use super::{BLOCK_BYTES, Damage, DamageKind, Record, SEGMENT_BYTES_MAX, SealWrite, SegmentId, Tail, TailKind};
 
 /// The chain of one epoch and one shard, as far as it was read.
 #[derive(Debug)]
@@ -36,6 +36,10 @@ pub(super) struct Chain {
     /// Where the batch with the expected number is or should be, if it is missing or incomplete.
     suspect: Option<(SegmentId, u64)>,
     problems: Vec<Problem>,
+    /// Where a batch begins that is incomplete, and that nothing attests.
+    cut: Option<ChainEnd>,
+    /// The writes that correct batches with one wrong byte.
+    repairs: Vec<SealWrite>,
 }
 
 /// The segment that is being read.
@@ -78,6 +82,8 @@ impl Chain {
             sealed: false,
             suspect: None,
             problems: Vec::new(),
+            cut: None,
+            repairs: Vec::new(),
         }
     }
 
@@ -178,6 +184,18 @@ impl Chain {
                 false => self.attesting(batches, search_from, expected)?,
             };
             let Some(later) = attested else {
+                if let Some(corrected) = expected.and_then(|sequence| batches.corrected(offset, sequence)) {
+                    self.accept(&corrected.header, corrected.payload(), groups)?;
+                    self.repairs.push(corrected.repair());
+                    if self.sealed {
+                        return Ok(());
+                    }
+                    offset += corrected.header.padded_bytes() as u64;
+                    continue;
+                }
+                if here.is_some() {
+                    self.cut = Some(ChainEnd { segment, offset });
+                }
                 if here.is_some() || self.last.batches == 0 {
                     self.suspect.get_or_insert((segment, offset));
                 }
@@ -264,6 +282,7 @@ impl Chain {
         self.end = Some(ChainEnd { segment: header.segment, offset: header.offset + header.padded_bytes() as u64 });
         self.sealed = header.kind == BatchKind::Seal;
         self.suspect = None;
+        self.cut = None;
         self.last.batches += 1;
         Ok(())
     }
@@ -289,6 +308,18 @@ impl Chain {
         })
     }
 
+    /// Returns the writes that correct the needed segments.
+    pub(super) fn repairs(&self) -> impl Iterator<Item = &SealWrite> {
+        self.repairs.iter().filter(|repair| repair.segment.number >= self.oldest)
+    }
+
+    /// Returns what recovery does to the end of the chain, besides sealing it.
+    pub(super) fn tails(&self) -> impl Iterator<Item = Tail> {
+        let corrected =
+            self.repairs().map(|it| Tail { segment: it.segment, offset: it.offset, kind: TailKind::Corrected });
+        corrected.chain(self.cut.map(|ChainEnd { segment, offset }| Tail { segment, offset, kind: TailKind::Cut }))
+    }
+
     /// Returns the header of the seal that must end this chain, unless it has one.
     pub(super) fn seal(&self) -> Option<BatchHeader> {
         let (end, sequence) = (self.end?, self.expected?);
@@ -306,6 +337,7 @@ impl Chain {
             payload_bytes: 0,
             records: 0,
             body_checksum: 0,
+            body_hash: 0,
         })
     }
 }

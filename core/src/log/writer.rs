@@ -12,13 +12,18 @@ use super::output::LogOutput;
 use super::segment::{checksum_seed, data_end, payload_room};
 use super::{BLOCK_BYTES, LOG_BATCH_BYTES_MAX, LogConfig, LogWrite, Ranges, Record, SegmentId};
 
-/// How many idle ticks after a write an empty batch is written to attest it. Fewer would double the
-/// writes of a shard with little to do. More would leave its last write unattested for longer.
-const IDLE_TICKS_BEFORE_ATTEST: u32 = 5;
-
 /// If the pending records do not fit in the rest of the segment, and the rest is smaller than this,
 /// it stays empty. That is better than a small write in front of a large one.
 const ABANDON_BYTES_MAX: usize = 128 << 10;
+
+/// A node with more chains than this prepares a chain's second segment only once that part of its first one is used.
+const EAGER_CHAINS_MAX: u32 = 2;
+const IDLE_PARTS_OF_SEGMENT: u64 = 16;
+
+/// Returns how many segments the start of a node with so many chains creates.
+pub fn segments_at_start(chains: u32) -> u32 {
+    if chains <= EAGER_CHAINS_MAX { 2 * chains } else { chains }
+}
 
 /// Something was completed that is not in progress. The caller has mixed something up, and the
 /// state of the disk is unknown.
@@ -58,7 +63,8 @@ pub struct LogWriter {
     earlier_epochs: EarlierEpochs,
     /// Whether the last batch contains records, so that nothing attests it yet.
     unattested: bool,
-    idle_ticks: u32,
+    /// Whether a tick has found the log idle since the last batch.
+    is_idle: bool,
 }
 
 #[derive(Debug)]
@@ -137,11 +143,12 @@ impl LogWriter {
     /// Creates an empty chain. Nothing of this epoch may exist yet: see
     /// [`super::RecoveredLog::next_epoch`].
     ///
+    /// A shard beyond those of the configuration has no groups. It gets no records, and has no files.
+    ///
     /// # Panics
-    /// If the configuration is invalid, or has no such shard.
+    /// If the configuration is invalid.
     pub fn new(config: LogConfig, epoch: u32, shard: u32) -> LogWriter {
         assert_eq!(config.check(), Ok(()), "the log's configuration was checked");
-        assert!(shard < config.shards, "shard {shard} of {}", config.shards);
         LogWriter {
             config,
             epoch,
@@ -160,7 +167,7 @@ impl LogWriter {
             releases: VecDeque::new(),
             earlier_epochs: EarlierEpochs::Needed,
             unattested: false,
-            idle_ticks: 0,
+            is_idle: false,
         }
     }
 
@@ -171,6 +178,7 @@ impl LogWriter {
     /// If the record's entries have gaps, or one is larger than [`LogConfig::entry_bytes_max`]. The
     /// caller refuses such messages.
     pub fn push(&mut self, record: Record) {
+        assert!(self.has_chain(), "shard {} of {} has no log", self.shard, self.config.shards);
         if let Record::Append(_, entries) | Record::Carried(_, entries) = &record {
             let entry_bytes_max = self.config.entry_bytes_max();
             let Some(first) = entries.first() else { return };
@@ -217,11 +225,11 @@ impl LogWriter {
         self.in_flight.is_some() || !self.pending.is_empty()
     }
 
-    /// Counts a tick in which the shard had nothing to do. After some of them, the last write is
-    /// attested.
+    /// Notes a tick. If the log has nothing to write, an empty batch then attests the last write.
+    /// An earlier one would delay the next write of a client that waits for each reply.
     pub fn idle(&mut self) {
         if self.in_flight.is_none() && self.pending.is_empty() {
-            self.idle_ticks = self.idle_ticks.saturating_add(1);
+            self.is_idle = true;
         }
     }
 
@@ -231,7 +239,8 @@ impl LogWriter {
     /// [`LogOutput::ReleaseEarlierEpochs`]. A shard without groups must call this too.
     pub fn earlier_epochs_carried(&mut self) {
         if self.earlier_epochs == EarlierEpochs::Needed {
-            self.earlier_epochs = EarlierEpochs::CarriedAt(self.pushed);
+            self.earlier_epochs =
+                if self.has_chain() { EarlierEpochs::CarriedAt(self.pushed) } else { EarlierEpochs::Attested };
         }
     }
 
@@ -250,7 +259,7 @@ impl LogWriter {
             });
             out.push(LogOutput::Write(ticket, write).into());
         }
-        if self.next == NextSegment::NotRequested {
+        if self.next == NextSegment::NotRequested && self.wants_next_segment() {
             let number = self.current.as_ref().map_or(0, |current| current.number + 1);
             self.next = NextSegment::Preparing(number);
             out.push(LogOutput::PrepareSegment(self.segment(number)).into());
@@ -332,6 +341,20 @@ impl LogWriter {
         self.releases.iter().filter(|release| release.segment.number >= self.oldest).count()
     }
 
+    fn has_chain(&self) -> bool {
+        self.shard < self.config.shards
+    }
+
+    /// Returns whether to prepare a further segment. Where there are many chains, most are idle, and a second segment
+    /// for each would fill a small disk.
+    fn wants_next_segment(&self) -> bool {
+        let Some(current) = &self.current else { return self.has_chain() };
+        let used_bytes = current.offset + self.pending_bytes as u64;
+        self.config.shards <= EAGER_CHAINS_MAX
+            || current.number > 0
+            || used_bytes >= self.config.segment_bytes / IDLE_PARTS_OF_SEGMENT
+    }
+
     fn segment(&self, number: u64) -> SegmentId {
         SegmentId { epoch: self.epoch, shard: self.shard, number }
     }
@@ -344,7 +367,7 @@ impl LogWriter {
 
     /// Whether a batch is due even without records.
     fn empty_batch_due(&self) -> bool {
-        let attest = self.unattested && self.idle_ticks >= IDLE_TICKS_BEFORE_ATTEST;
+        let attest = self.unattested && self.is_idle;
         attest
             || matches!(self.earlier_epochs, EarlierEpochs::CarriedAt(_) | EarlierEpochs::Synced)
             || self.oldest_after(self.taken) > self.oldest
@@ -377,12 +400,13 @@ impl LogWriter {
             payload_bytes: payload_bytes as u32,
             records: records.len() as u32,
             body_checksum: 0,
+            body_hash: 0,
         };
         if let Some(current) = &mut self.current {
             current.offset += header.padded_bytes() as u64;
         }
         self.unattested = header.kind == BatchKind::Records;
-        self.idle_ticks = 0;
+        self.is_idle = false;
         self.hold(segment, &records);
         let seed = checksum_seed(self.config.cluster, self.config.node, segment);
         Some(LogWrite { segment, offset, header, records, seed })

@@ -377,6 +377,9 @@ impl<'a> Applier<'a> {
         new: Option<&ValueRecord>,
         lineage: Lineage,
     ) {
+        if new.is_some() {
+            self.touch_watched(target, &store_key);
+        }
         let new_expiry_ms = new.and_then(|record| record.expiry_ms);
         // A restore names the time to live of each key, wherever it came from.
         let origin = if self.format >= FORMAT_WITH_FORKS { new.and_then(|record| record.has_client_ttl) } else { None };
@@ -402,6 +405,13 @@ impl<'a> Applier<'a> {
             }
         }
         self.put_record(store_key, new.map(|record| ValueHeader { lineage, ..record.header() }.encode(&record.value)));
+    }
+
+    /// Lets the transactions fail that watch a key which is being written.
+    pub(super) fn touch_watched(&self, target: &TargetBucket, store_key: &[u8]) {
+        self.machine
+            .absent_keys
+            .touch(|| super::absent_keys::fingerprint(target.name, &store_key[target.data.len()..]));
     }
 
     /// Keeps a change of a key for watchers, and uses its version. The store must still have the old value.

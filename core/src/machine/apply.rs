@@ -20,6 +20,7 @@ use crate::machine::record::damaged;
 use crate::machine::reply;
 use crate::machine::sessions::Lookup;
 use crate::machine::sessions::idempotency::KeptReply;
+use crate::machine::sessions::ledger;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::WriteId;
@@ -214,7 +215,7 @@ impl Applier<'_> {
         if commands.ends_outage {
             self.restart_leases();
         }
-        let due_hashes = self.remove_expired(expired)?;
+        let due_hashes = self.remove_expired(expired, &commands)?;
         self.expire_leases(expired)?;
         let mut answers = Vec::with_capacity(if entry.wants_replies { commands.remaining() } else { 0 });
         // Bounded buckets are an exception: some earlier programs created them in entries of any
@@ -341,7 +342,17 @@ impl Applier<'_> {
         let entry = self.applied_entry();
         let (answer, bytes) = self.apply_to_keep(command, IDEMPOTENCY_REPLY_BYTES_MAX / 2)?;
         let may_succeed_later = matches!(answer, Err(Error::QuotaExceeded(_)));
-        if !may_succeed_later || self.format < corrections::QUOTA_REFUSAL_NOT_KEPT {
+        if may_succeed_later && self.format >= corrections::QUOTA_REFUSAL_NOT_KEPT {
+            return Ok(answer);
+        }
+        let has_ledger = self.format >= corrections::IDEMPOTENCY_KEYS_STAY;
+        // The retry of a refused write must not be told that it was applied.
+        let fits_ledger = bytes.len() <= ledger::REPLY_BYTES_MAX || answer.is_err();
+        if has_ledger {
+            let reply = if fits_ledger { bytes.clone() } else { lost_reply() };
+            self.add_to_ledger(id.session, &KeptReply::new(id, reply, entry))?;
+        }
+        if !(has_ledger && fits_ledger) {
             self.machine.idempotency.keep_reply(id, tenant, bytes, entry, &mut self.writes);
         }
         Ok(answer)
@@ -361,22 +372,32 @@ impl Applier<'_> {
         let mut bytes = Vec::new();
         reply::encode(&answer, &mut bytes);
         if bytes.len() > bytes_max && self.has_bounds() {
-            bytes = Vec::new();
-            reply::encode(&Err(Error::reply_lost()), &mut bytes);
+            return Ok((answer, lost_reply()));
         }
         Ok((answer, bytes.into()))
     }
 
     /// Returns what the group remembers about an idempotency key.
     fn kept_answer(&self, id: WriteId) -> Result<Option<KeptAnswer>, StoreError> {
-        if !self.machine.idempotency.knows(id, self.machine.meta.stamp.clock_ms) {
-            return Ok(None);
-        }
+        let clock_ms = self.machine.meta.stamp.clock_ms;
         let store_key = self.machine.generation().session(id.session);
-        let kept = KeptReply::decode(self.find_kept(&store_key)?);
-        let answer = kept.and_then(|kept| Ok((kept.request, reply::decode(kept.reply)?)));
-        answer.map(Some).map_err(|error| damaged(&store_key, error))
+        let kept = if self.machine.idempotency.knows(id, clock_ms) {
+            Some(KeptReply::decode(self.find_kept(&store_key)?).map_err(|error| damaged(&store_key, error))?)
+        } else if self.machine.has_ledger {
+            self.find_in_ledger(id.session)?.filter(|kept| !kept.has_expired(clock_ms))
+        } else {
+            None
+        };
+        let answer = kept.map(|kept| Ok((kept.request, reply::decode(kept.reply)?)));
+        answer.transpose().map_err(|error| damaged(&store_key, error))
     }
+}
+
+/// Returns what is kept in place of a reply that is too large.
+fn lost_reply() -> Bytes {
+    let mut bytes = Vec::new();
+    reply::encode(&Err(Error::reply_lost()), &mut bytes);
+    bytes.into()
 }
 
 /// The effect of [`Mutation::LargeWriteHalved`].

@@ -11,7 +11,7 @@ use crate::machine::buckets::Aspect;
 use crate::machine::history::{History, Past};
 use crate::machine::keys::{
     KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_FUNCTIONS, KIND_HEAP,
-    KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, StoreRange,
+    KIND_LEASES, KIND_LEDGER, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, StoreRange,
 };
 use crate::machine::record::{Bucket, StoredRecord, ValueHeader, ValueRecord};
 use crate::machine::rounds::links::ROUNDS_KEPT;
@@ -58,7 +58,7 @@ impl Machine {
         })?;
         let mut audit = Audit { unexplained, findings: Vec::new() };
         // A start loads all of these, and `differs_from_store` compares them.
-        for kind in [KIND_BUCKET, KIND_MEMBERS, KIND_SESSION, KIND_FORMER_NAMES, KIND_DROPPED] {
+        for kind in [KIND_BUCKET, KIND_MEMBERS, KIND_SESSION, KIND_LEDGER, KIND_FORMER_NAMES, KIND_DROPPED] {
             audit.take_range(generation.kind_range(kind));
         }
         let rounds = audit.take_range(generation.kind_range(KIND_ROUND)).len() as u64;

@@ -209,6 +209,7 @@ pub(crate) fn stamp_of(payload: &[u8]) -> Option<Stamp> {
 /// An iterator over the commands of an entry's payload. It yields exactly as many items as the
 /// header says, so that each command has its reply. A damaged command does not affect those behind
 /// it.
+#[derive(Clone)]
 pub struct EntryCommands {
     /// The leader's epoch. See [`crate::types::Version::of_next_epoch`].
     pub epoch: u64,

@@ -6,7 +6,8 @@
 //! state, lists the keys by expiry time. Each applied entry removes the first few that are due. The
 //! time comes from the log alone, so that all replicas remove the same keys at the same index.
 //!
-//! In a bucket with history, a key exists until it is removed.
+//! In a bucket with history, a key exists until it is removed. So an entry also removes the due keys
+//! that its commands name, however many others are due before them.
 //!
 //! An entry of the index can be out of date, because a blind put does not read the value that it
 //! replaces and cannot remove that value's entry. When it is due, it is dropped: by then the value
@@ -20,11 +21,17 @@ use crate::limits::{HISTORY_WRITE_BYTES_MAX, STEP_BYTES_MAX};
 use crate::machine::applier::{Applier, NewValue};
 use crate::machine::choices::{self, Choice};
 use crate::machine::collections::DueHashes;
+use crate::machine::entry::EntryCommands;
 use crate::machine::keys::ExpiryPrefix;
 use crate::machine::next_expiry::bad_index_entry;
 use crate::machine::outlines::KeyOutline;
+use crate::name::BucketName;
+use crate::operation::key_uses::UsesKeys;
+use crate::operation::typed::Command;
+use crate::sorted::SortedMap;
 use crate::store::{Read, StoreError};
-use crate::wire::format::FORMAT_WITH_STEP_BYTES;
+use crate::types::Version;
+use crate::wire::format::{FORMAT_WITH_STEP_BYTES, corrections};
 
 /// The first entries of a bucket's expiry index.
 struct DueEntries {
@@ -46,10 +53,11 @@ impl Applier<'_> {
     /// Removes at most `limit` due entries of the index with their keys, in the order of buckets,
     /// times and keys. It removes fewer if their values are large, because a history or a watcher may need these.
     /// Keys that are removed together have one version. Returns the hashes that need a sweep.
-    pub(super) fn remove_expired(&mut self, limit: usize) -> Result<DueHashes, StoreError> {
+    pub(super) fn remove_expired(&mut self, limit: usize, commands: &EntryCommands) -> Result<DueHashes, StoreError> {
         let mut hashes = DueHashes::new();
         let clock_ms = self.machine.meta.stamp.clock_ms;
         let group_version = self.next_version();
+        let mut versions = SortedMap::new();
         let mut left = limit;
         let mut left_bytes = if self.format >= FORMAT_WITH_STEP_BYTES { STEP_BYTES_MAX } else { usize::MAX };
         for (data_version, from_ms) in self.machine.due.until(clock_ms) {
@@ -62,6 +70,7 @@ impl Applier<'_> {
             let Some(name) = self.machine.name_of(data_version) else { continue };
             let Ok(target) = self.target(&name) else { continue };
             let version = if target.has_history { self.version_of(&target).next() } else { group_version };
+            versions.insert(data_version, version);
             for DueEntry { expiry_ms, key, index_key } in found.due {
                 // The entry's commands need the rest.
                 if left_bytes == 0 || (target.has_history && self.recorder.bytes > HISTORY_WRITE_BYTES_MAX / 8) {
@@ -90,7 +99,55 @@ impl Applier<'_> {
                 self.machine.due.add(data_version, next_ms);
             }
         }
+        let histories = &self.machine.buckets.histories;
+        let is_left = |name| self.is_due_in(name);
+        if self.format >= corrections::WRITE_MEETS_NO_EXPIRED_KEY
+            && self.machine.due.first_ms().is_some_and(|first_ms| first_ms <= clock_ms)
+            && histories.keys().any(is_left)
+        {
+            self.remove_named_keys(commands.clone(), versions, group_version)?;
+        }
         Ok(hashes)
+    }
+
+    /// Returns whether a bucket may have a key that is due.
+    fn is_due_in(&self, name: &BucketName) -> bool {
+        let first_ms =
+            self.machine.bucket(name).ok().and_then(|bucket| self.machine.due.running_of(bucket.data_version()));
+        first_ms.is_some_and(|first_ms| first_ms <= self.machine.clock_ms())
+    }
+
+    /// Removes the due keys that the commands name in buckets with history. `versions` has those of this entry's
+    /// removals so far, by data version.
+    fn remove_named_keys(
+        &mut self,
+        mut commands: EntryCommands,
+        mut versions: SortedMap<Version, Version>,
+        group_version: Version,
+    ) -> Result<(), StoreError> {
+        while let Some(command) = commands.next_command() {
+            let Ok(Command { bucket, write, .. }) = &command else { continue };
+            let Ok(target) = self.target(bucket) else { continue };
+            if !target.has_history || !self.is_due_in(bucket) {
+                continue;
+            }
+            let version = *versions.entry(target.data_version).or_insert(self.version_of(&target).next());
+            let mut keys = Vec::new();
+            write.for_each_key_use(|key_use| keys.extend(key_use.keys.only().cloned()));
+            for key in keys {
+                if self.recorder.bytes > HISTORY_WRITE_BYTES_MAX / 4 {
+                    return Ok(());
+                }
+                let store_key = target.data.key(&key);
+                let expiry_ms = KeyOutline::read(self, &store_key)?.and_then(|outline| outline.header.expiry_ms);
+                if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.machine.clock_ms()) {
+                    choices::note(|| Choice::Expired(bucket.clone(), key.clone()));
+                    self.change(&target, store_key, expiry_ms, NewValue::Expire, version)?;
+                    self.machine.meta.version = group_version;
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Finds at most `limit` entries of an index that are due. No entry is before `from_ms`.

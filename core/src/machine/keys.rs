@@ -13,6 +13,7 @@
 //! 01 | group | generation | 'g' | bucket name           the protection of the bucket, see `machine::protection`
 //! 01 | group | generation | 'h' | history | …           a value record that a change has replaced, see `machine::history`
 //! 01 | group | generation | 'i' | bucket name           the import of the bucket, see `machine::imports`
+//! 01 | group | generation | 'k' | …                     idempotency keys, see `machine::sessions::ledger`
 //! 01 | group | generation | 'l' | history | …           the leases of a keyspace, see `machine::keyspace`
 //! 01 | group | generation | 'm'                         the members, in the system group
 //! 01 | group | generation | 'm' | name                  a user, a role or a revoked certificate, see `system::access`
@@ -77,6 +78,8 @@ pub(crate) const KIND_FUNCTIONS: u8 = b'f';
 pub(crate) const KIND_PROTECTED: u8 = b'g';
 /// The kind of the record of an import.
 pub(crate) const KIND_IMPORT: u8 = b'i';
+/// The kind of the records of the ledger of idempotency keys.
+pub(crate) const KIND_LEDGER: u8 = b'k';
 /// The kind of the policy of a bucket.
 pub(crate) const KIND_POLICY: u8 = b'q';
 /// The kind of the members' record.

@@ -35,6 +35,7 @@
 //!   causes a panic. An entry of a later format stops the replica, since other replicas may be able
 //!   to decode it.
 
+pub(crate) mod absent_keys;
 mod applier;
 mod apply;
 mod audit;
@@ -43,6 +44,7 @@ mod buckets;
 pub(crate) mod choices;
 mod collections;
 mod digest;
+pub(crate) mod due_reads;
 pub mod entry;
 mod evaluator;
 mod expiry;
@@ -102,6 +104,7 @@ pub(crate) use keyspace::check_lease_record;
 pub(crate) use pending::{MemoryBounds, Writable};
 pub(crate) use read::Catalog;
 pub(crate) use record::{Meta, ValueRecord};
+pub(crate) use sessions::ledger::check_ledger_record;
 pub(crate) use sessions::records::SessionRecord;
 pub(crate) use writes::Extent;
 pub(crate) use writes::Portions;

@@ -56,6 +56,11 @@ impl NextExpiries {
         self.by_bucket.get(&data_version).copied()
     }
 
+    /// Like [`NextExpiries::of`], unless the bucket is paused.
+    pub(super) fn running_of(&self, data_version: Version) -> Option<u64> {
+        if self.paused.contains(&data_version) { None } else { self.of(data_version) }
+    }
+
     fn running(&self) -> impl Iterator<Item = (&Version, &u64)> {
         self.by_bucket.iter().filter(|(data_version, _)| !self.paused.contains(data_version))
     }

@@ -22,6 +22,9 @@ impl Machine {
         }
         if let Some(members) = &mut self.members {
             let members = Arc::make_mut(members);
+            if fences {
+                members.note_succession(node, self.meta.epoch);
+            }
             members.keep_only(node)?;
             if fences {
                 members.fence_epochs_before(epoch, node)?;

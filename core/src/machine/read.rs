@@ -5,12 +5,14 @@ use std::sync::Arc;
 
 use crate::error::Error;
 use crate::limits::{BYTES_COUNTED_MAX, GET_MANY_KEYS_MAX, KEYS_COUNTED_MAX, REPLY_BYTES_MAX};
+use crate::machine::absent_keys::AbsentKeys;
 use crate::machine::applier::Failure;
 use crate::machine::buckets::Buckets;
 use crate::machine::buckets::tallies::Tallies;
 use crate::machine::deletions::Deletions;
 use crate::machine::keys::{DataPrefix, Generation};
 use crate::machine::keyspace::{KeyCounts, LeaseTimes};
+use crate::machine::next_expiry::NextExpiries;
 use crate::machine::outlines::{ASCENDING_OUTLINES, KeyOutline, visit_keys};
 use crate::machine::record::{Bucket, Lineage, StoredRecord, ValueRecord, damaged};
 use crate::machine::state::Machine;
@@ -36,6 +38,9 @@ pub(crate) struct Catalog {
     pub(super) term: Term,
     pub(super) version: Version,
     pub(crate) clock_ms: u64,
+    /// The earliest time at which a key, a field or a lease of any bucket may expire.
+    pub(super) first_expiry_ms: Option<u64>,
+    pub(super) due: NextExpiries,
     pub(super) generation: Generation,
     pub(super) buckets: Buckets,
     /// The sizes above which the reserves of full buckets begin, by data version.
@@ -46,8 +51,9 @@ pub(crate) struct Catalog {
     /// The sizes of the buckets with a bound, by data version.
     pub(super) sizes: SortedMap<Version, u64>,
     members: Option<Arc<Members>>,
-    /// Unlike the other fields, this one also shows later entries.
+    /// Unlike the other fields, these two also show later entries.
     pub(crate) deletions: Deletions,
+    pub(crate) absent_keys: AbsentKeys,
 }
 
 impl Machine {
@@ -55,10 +61,13 @@ impl Machine {
         Catalog {
             group: self.group,
             deletions: self.deletions.clone(),
+            absent_keys: self.absent_keys.clone(),
             applied: self.applied(),
             term: self.meta.term,
             version: self.version(),
             clock_ms: self.clock_ms(),
+            first_expiry_ms: self.due.first_ms().into_iter().chain(self.schedule.first_lease_ms()).min(),
+            due: self.due.clone(),
             generation: self.generation(),
             buckets: self.buckets.clone(),
             reserves: self.sizes.reserves(),

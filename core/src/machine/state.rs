@@ -10,6 +10,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::codec::DecodeError;
 use crate::error::Error;
+use crate::machine::absent_keys::AbsentKeys;
 use crate::machine::buckets::tallies::Tallies;
 use crate::machine::buckets::{Aspect, Buckets};
 use crate::machine::collections::{Heap, Prepared};
@@ -18,7 +19,7 @@ use crate::machine::feed::RecentChanges;
 use crate::machine::history::{Histories, History, Schedule};
 use crate::machine::keys::{
     self, Generation, KIND_CHANGES, KIND_DATA, KIND_DROPPED, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP, KIND_LEASES,
-    KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, StoreRange,
+    KIND_LEDGER, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, StoreRange,
 };
 use crate::machine::keyspace::KeyCounts;
 use crate::machine::next_expiry::NextExpiries;
@@ -57,6 +58,8 @@ pub struct Machine {
     pub(super) purge: PurgePosition,
     pub(super) sessions: Sessions,
     pub(super) idempotency: IdempotencyKeys,
+    /// Whether the store has a ledger of idempotency keys.
+    pub(super) has_ledger: bool,
     /// The members of the cluster. Only in the system group, after the cluster was founded.
     pub(super) members: Option<Arc<Members>>,
     pub(super) due: NextExpiries,
@@ -65,6 +68,7 @@ pub struct Machine {
     pub(super) heaps: SortedMap<Version, Heap>,
     pub(super) prepared: Vec<Prepared>,
     pub(super) deletions: Deletions,
+    pub(super) absent_keys: AbsentKeys,
     pub(super) last_rounds: LastRounds,
     /// Those of the buckets without history.
     pub(super) recent_changes: RecentChanges,
@@ -125,12 +129,14 @@ impl Machine {
             purge: PurgePosition::default(),
             sessions: Sessions::default(),
             idempotency: IdempotencyKeys::default(),
+            has_ledger: false,
             members: None,
             due: NextExpiries::default(),
             sizes: Sizes::default(),
             heaps: SortedMap::new(),
             prepared: Vec::new(),
             deletions: Deletions::default(),
+            absent_keys: AbsentKeys::default(),
             last_rounds: LastRounds::default(),
             recent_changes: RecentChanges::default(),
             long_work: 0,
@@ -215,6 +221,7 @@ impl Machine {
         self.load_heaps(reader)?;
         self.pause_expiry();
         self.load_pieces(reader)?;
+        self.has_ledger = reader.get(&self.generation().key(&[KIND_LEDGER]))?.is_some();
         self.has_rounds = !read_kind(reader, self.generation(), KIND_ROUND)?.is_empty();
         self.load_members(reader)
     }
@@ -351,7 +358,7 @@ impl Machine {
         former.chain([bucket.data_version()])
     }
 
-    /// Returns the ranges of the store with all that belongs to buckets: keys, histories, pieces and rounds.
+    /// Returns the ranges of the store with all that belongs to buckets: keys, histories, pieces, rounds and the ledger.
     pub(super) fn bucket_ranges(&self) -> Vec<StoreRange> {
         let (generation, mut ranges) = (self.generation(), Vec::new());
         for data_version in self.buckets.records.iter().flat_map(|(name, bucket)| self.data_versions(name, bucket)) {
@@ -371,6 +378,7 @@ impl Machine {
         }
         ranges.extend((!self.pieces.is_empty()).then(|| generation.kind_range(KIND_PIECE)));
         ranges.extend(self.has_rounds.then(|| generation.kind_range(KIND_ROUND)));
+        ranges.extend(self.has_ledger.then(|| generation.kind_range(KIND_LEDGER)));
         ranges
     }
 
@@ -410,6 +418,7 @@ impl Machine {
         self.dropped.clear();
         self.sessions = Sessions::default();
         self.idempotency = IdempotencyKeys::default();
+        self.has_ledger = false;
         self.due = NextExpiries::default();
         self.sizes = Sizes::default();
         self.tallies = Tallies::default();
@@ -423,6 +432,7 @@ impl Machine {
         self.purge = PurgePosition::at_start();
         self.recent_changes = RecentChanges::after(self.meta.version);
         self.deletions.forget_endings();
+        self.absent_keys.touch_all();
         self.last_rounds = LastRounds::after(self.meta.applied);
         let mut writes = WriteSet::default();
         self.put_meta(&mut writes);

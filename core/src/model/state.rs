@@ -224,6 +224,9 @@ pub(crate) struct KeyedReply {
     pub request: u64,
     pub made_ms: u64,
     pub answer: Answer,
+    /// Whether the group must remember the key until it expires, even without its reply.
+    pub stays: bool,
+    pub has_lost_reply: bool,
 }
 
 /// The last rounds of tasks that have succeeded, by their numbers, with their terms and versions.
@@ -246,6 +249,8 @@ pub(crate) struct Cluster {
     pub backup: Option<BackupSetting>,
     pub backup_state: BackupState,
     pub regions: OrdMap<NodeId, String>,
+    /// The public keys that verify the fences of members.
+    pub keys: OrdMap<NodeId, Bytes>,
     pub primary_region: Option<String>,
     pub promotions: u64,
 }

@@ -141,7 +141,7 @@ mod tests {
     #[test]
     fn a_change_with_nested_groups_in_the_log_changes_nothing() {
         for kind in [1, 2] {
-            let hard_state = HardState { term: Term(3), vote: None, commit: LogIndex(6) };
+            let hard_state = HardState { term: Term(3), vote: None, commit: LogIndex(6), lost: None };
             let entries = vec![nested_groups(kind)];
             let mut member = RaftNode::new(RaftConfig { hard_state, entries, ..config(1, &[1, 2, 3]) }).unwrap();
             let ready = member.ready().unwrap();

@@ -18,7 +18,7 @@ pub(super) fn config(id: u64, voters: &[u64]) -> RaftConfig {
         highest_term: Term(1 << 40),
         election_ticks: 10,
         heartbeat_ticks: 1,
-        hard_state: HardState { term: Term(3), vote: None, commit: LogIndex(5) },
+        hard_state: HardState { term: Term(3), vote: None, commit: LogIndex(5), lost: None },
         truncated: (LogIndex(5), Term(3)),
         entries: Vec::new(),
         applied: LogIndex(5),
@@ -37,7 +37,7 @@ pub(super) fn with_log(id: u64, log: &[(usize, u64)], commit: u64) -> RaftNode {
     let mut entries: Vec<LogEntry> = (1..).zip(terms).map(entry).collect();
     let (first, last) = (entries.remove(0), entries.last().unwrap().term);
     RaftNode::new(RaftConfig {
-        hard_state: HardState { term: last, vote: None, commit: LogIndex(commit) },
+        hard_state: HardState { term: last, vote: None, commit: LogIndex(commit), lost: None },
         truncated: (first.index, first.term),
         entries,
         applied: LogIndex(commit),

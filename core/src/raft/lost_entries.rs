@@ -6,38 +6,27 @@
 //! fetches the lost entries like any follower that is behind. Until it has them, it neither
 //! campaigns nor votes for a candidate that may lack them too: a quorum may rely on its copy.
 //!
-//! A faulty peer may send such a heartbeat about entries that never existed. So the member stops
-//! abstaining when a leader's append shows that nothing is missing, or some time after it last had
-//! a leader.
+//! That knowledge is part of the hard state, so it outlasts a restart. If no member that has the
+//! entries returns, only an operator's recovery lets the group continue.
+//!
+//! A faulty peer may send such a heartbeat about entries that never existed. So the member also
+//! stops abstaining when a leader's append shows that nothing is missing.
 
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, StateRole};
 
 use super::node::RaftNode;
-use crate::types::LogIndex;
-
-/// How many election timeouts a member without a leader waits for one that has the lost entries.
-const ABSTAIN_TIMEOUTS: u64 = 5;
-
-/// Acknowledged entries that are missing from the log.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct LostEntries {
-    /// The last of them.
-    up_to: u64,
-    /// The term of the leader whose heartbeat revealed the loss.
-    term: u64,
-    /// The tick in which the member stops waiting for them.
-    until_tick: u64,
-}
+use crate::types::{LogIndex, Term};
 
 impl RaftNode {
     /// Handles a heartbeat that reveals lost entries. Returns the last of them if the loss was not
     /// known yet.
     pub(super) fn notice_lost_entries(&mut self, message: &Message) -> Option<LogIndex> {
         self.follow(message);
-        let is_news = self.lost.is_none();
-        self.lost = Some(LostEntries { up_to: message.commit, term: message.term, until_tick: 0 });
-        self.wait_for_lost_entries();
+        let is_news = !self.abstains();
+        // A leader that has truncated the entry does not know its term, which is at most its own.
+        let term = if message.commit_term == 0 { message.term } else { message.commit_term };
+        self.lost = self.lost.max(Some((LogIndex(message.commit), Term(term))));
         let mut answer = self.append_response_to(message);
         (answer.index, answer.reject) = (message.commit, true);
         // Entries behind the last committed one may be another leader's.
@@ -64,15 +53,6 @@ impl RaftNode {
         }
     }
 
-    /// Extends the wait while there is a leader: it sends the lost entries again, however long that
-    /// takes.
-    pub(super) fn wait_for_lost_entries(&mut self) {
-        let until = self.ticks + ABSTAIN_TIMEOUTS * self.timeout.base_ticks as u64;
-        if let Some(lost) = self.lost.as_mut().filter(|_| self.raw.raft.leader_id != raft::INVALID_ID) {
-            lost.until_tick = until;
-        }
-    }
-
     /// Compares this log with the commit index of an append that Raft has just taken. If the leader
     /// has committed an entry of its own term, it knows everything that was committed before. If
     /// that entry is here too, nothing is missing.
@@ -83,24 +63,25 @@ impl RaftNode {
         }
     }
 
+    /// Returns the last of the entries that this member once acknowledged, and still lacks.
+    pub(super) fn still_lost(&self) -> Option<(LogIndex, Term)> {
+        self.lost.filter(|(index, _)| index.0 > self.raw.raft.raft_log.committed)
+    }
+
     /// Whether this member lacks entries that it once acknowledged.
-    pub(super) fn abstains(&mut self) -> bool {
-        let committed = self.raw.raft.raft_log.committed;
-        self.lost.take_if(|lost| lost.up_to <= committed || lost.until_tick <= self.ticks);
-        self.lost.is_some()
+    pub(super) fn abstains(&self) -> bool {
+        self.still_lost().is_some()
     }
 
     /// Whether to ignore a message, because this member may not lead yet
     /// ([`RaftNode::must_sync_first`]), or because the answer could elect a leader without the lost
     /// entries: this member itself, or a candidate whose log ends before them, or in an earlier
-    /// term than that of the leader that has them.
-    pub(super) fn abstains_from(&mut self, message: &Message) -> bool {
-        let may_lack = |lost: LostEntries| message.index < lost.up_to || message.log_term < lost.term;
+    /// term than theirs.
+    pub(super) fn abstains_from(&self, message: &Message) -> bool {
+        let may_lack = |(index, term): (LogIndex, Term)| message.index < index.0 || message.log_term < term.0;
         match message.get_msg_type() {
             MessageType::MsgTimeoutNow => self.abstains() || self.must_sync_first(),
-            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => {
-                self.abstains() && self.lost.is_some_and(may_lack)
-            }
+            MessageType::MsgRequestVote | MessageType::MsgRequestPreVote => self.still_lost().is_some_and(may_lack),
             _ => false,
         }
     }
@@ -139,7 +120,7 @@ mod tests {
     use crate::raft::fixtures::with_log;
     use crate::raft::message::Message as Wrapped;
     use crate::raft::validation::Refused;
-    use crate::types::{NodeId, Term};
+    use crate::types::NodeId;
 
     fn message(kind: MessageType, message: Message) -> Wrapped {
         let mut message = Message { from: 1, to: 2, ..message };
@@ -192,17 +173,21 @@ mod tests {
     }
 
     #[test]
-    fn abstains_until_some_time_after_the_last_leader() {
+    fn abstains_however_long_it_has_no_leader() {
         let mut member = rolled_back();
-        for _ in 0..200 {
-            member.tick();
-            member.step(NodeId(1), heartbeat(4, 0, 0)).unwrap();
-        }
-        assert!(!would_vote(&mut member, 9, 4));
-        (0..40).for_each(|_| member.tick());
-        assert!(!would_vote(&mut member, 9, 4));
-        (0..20).for_each(|_| member.tick());
-        assert!(would_vote(&mut member, 9, 4));
+        (0..2_000).for_each(|_| member.tick());
+        assert!(!member.is_candidate() && !would_vote(&mut member, 9, 4));
+    }
+
+    #[test]
+    fn the_loss_is_in_the_hard_state_until_the_entries_are_in_the_log() {
+        let mut member = rolled_back();
+        let noticed = member.ready().unwrap();
+        assert_eq!(noticed.hard_state.unwrap().lost, Some((LogIndex(10), Term(4))));
+        member.step(NodeId(1), append(5, 5, 5, 10)).unwrap();
+        let copied = member.ready().unwrap();
+        assert!(copied.hard_state.unwrap().lost.is_some(), "a crash can separate this record from the entries");
+        assert_eq!(copied.hard_state_behind.unwrap().lost, None);
     }
 
     #[test]

@@ -11,7 +11,6 @@ use super::divergence::Divergence;
 use super::election_timeout::ElectionTimeout;
 use super::fast_paths::Quickest;
 use super::log_in_memory::LogInMemory;
-use super::lost_entries::LostEntries;
 use super::message::Message;
 use super::validation::{self, Receiver, Refused};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
@@ -71,7 +70,8 @@ pub(crate) struct RaftNode {
     pub(super) divergence: Option<Divergence>,
     /// The snapshot that must replace a diverged history.
     pub(super) replacement: Option<SnapshotMeta>,
-    pub(super) lost: Option<LostEntries>,
+    /// The last acknowledged entry that was found missing: see [`RaftNode::still_lost`].
+    pub(super) lost: Option<(LogIndex, Term)>,
     /// The hard state that was last handed out to be written.
     pub(super) written: HardState,
     /// The last entry that was handed out to be applied.
@@ -132,7 +132,7 @@ impl RaftNode {
             highest_term: config.highest_term.0,
             divergence: None,
             replacement: None,
-            lost: None,
+            lost: config.hard_state.lost,
             written: config.hard_state,
             last_handed_out: config.applied,
             last_change: config.applied,
@@ -149,7 +149,6 @@ impl RaftNode {
     pub(crate) fn tick(&mut self) {
         self.ticks += 1;
         self.record_commit();
-        self.wait_for_lost_entries();
         let term = self.raw.raft.term;
         let timed_out = self.raw.raft.election_elapsed + 1 >= self.timeout.ticks();
         if timed_out && (self.abstains() || self.must_sync_first()) && !self.is_leader() {

@@ -84,7 +84,7 @@ mod tests {
             data: if index == 4 { ADD_VOTER.into() } else { Default::default() },
         };
         let mut member = RaftNode::new(RaftConfig {
-            hard_state: HardState { term: Term(3), vote: None, commit: LogIndex(commit) },
+            hard_state: HardState { term: Term(3), vote: None, commit: LogIndex(commit), lost: None },
             truncated: (LogIndex(1), Term(3)),
             entries: (2..=5).map(entry).collect(),
             applied: LogIndex(1),

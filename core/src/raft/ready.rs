@@ -96,12 +96,16 @@ impl RaftNode {
     }
 
     /// Returns the hard state to write before the entries, which may be of its term. It is due when
-    /// the term or the vote has changed. Its commit index covers only entries before the new ones,
+    /// the term, the vote or the lost entries have changed. Its commit index covers only entries before the new ones,
     /// since those may go into a later batch of the log.
     fn hard_state_to_write(&mut self, first_entry: Option<LogIndex>, with_snapshot: bool) -> Option<HardState> {
         let before_entries = first_entry.map_or(LogIndex(u64::MAX), |first| LogIndex(first.0 - 1));
-        let new = self.hard_state_up_to(before_entries);
-        let promise_changed = (new.term, new.vote) != (self.written.term, self.written.vote);
+        let mut new = self.hard_state_up_to(before_entries);
+        if first_entry.is_some() || with_snapshot {
+            // What ends the loss is not on disk yet.
+            new.lost = new.lost.or(self.written.lost);
+        }
+        let promise_changed = HardState { commit: self.written.commit, ..new } != self.written;
         let is_due = promise_changed || (with_snapshot && new != self.written);
         is_due.then(|| {
             self.written = new;
@@ -127,6 +131,7 @@ impl RaftNode {
             term: Term(now.term),
             vote: (now.vote != 0).then_some(NodeId(now.vote)),
             commit: LogIndex(now.commit.min(index.0)),
+            lost: self.still_lost(),
         }
     }
 

@@ -87,7 +87,7 @@ mod tests {
         RaftNode::new(RaftConfig {
             earliest_term: Term(SECOND),
             highest_term: highest_term(Tick { mono_ms: 0, wall_ms: SECOND * 1000 }),
-            hard_state: HardState { term: Term(last.min(1)), vote: None, commit: LogIndex(last) },
+            hard_state: HardState { term: Term(last.min(1)), vote: None, commit: LogIndex(last), lost: None },
             truncated: (LogIndex(last), Term(last.min(1))),
             applied: LogIndex(last),
             ..config(1, voters)

@@ -122,7 +122,7 @@ impl SoleMember {
         let writes = machine.continue_alone(self.node, self.epoch, fences).map_err(|error| failed(&error))?;
         store.write(writes).map_err(|error| failed(&error))?;
         let (index, term) = (machine.applied(), machine.applied_term());
-        let hard_state = HardState { term: log.hard_state.term.max(term), commit: index, ..log.hard_state };
+        let hard_state = HardState { term: log.hard_state.term.max(term), commit: index, lost: None, ..log.hard_state };
         Ok(RecoveredGroup {
             last,
             committed: committed.min(last.1),

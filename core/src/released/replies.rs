@@ -91,6 +91,7 @@ mirror! {
         | typed::Reply::KeptError(_)
         | typed::Reply::States(_)
         | typed::Reply::HistoryAwaited { .. }
+        | typed::Reply::ExpiryAwaited(_)
         | typed::Reply::ReadIndex { .. }
         | typed::Reply::ChangesOnDisk(_)) => Reply::Entry(Some(reply.to_entry())),
     }

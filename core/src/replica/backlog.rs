@@ -7,6 +7,7 @@
 //! A follower gets its entries later, but a leader refuses writes. So the groups that the shard leads have a
 //! limit of their own, which the backlog of the others does not use up.
 
+use crate::budget::Budget;
 use crate::operation::LimitStatus;
 
 /// The limit of a shard, unless its node has too little memory for it.
@@ -16,6 +17,7 @@ const BACKLOG_BYTES_MAX: usize = 1 << 30;
 const SMALL_WRITE_BYTES_MAX: usize = 16 << 10;
 
 pub(crate) struct Backlog {
+    budget: Budget,
     all: Sum,
     led: Sum,
     groups: usize,
@@ -26,18 +28,33 @@ pub(crate) struct Backlog {
 #[derive(Clone, Copy)]
 struct Sum {
     bytes: usize,
-    bytes_max: usize,
+    /// The limit is never lower, however little the budget has left.
+    floor_bytes: usize,
 }
 
 impl Backlog {
     pub(crate) fn new(groups: usize) -> Backlog {
-        let empty = Sum { bytes: 0, bytes_max: BACKLOG_BYTES_MAX };
-        Backlog { all: empty, led: empty, groups: groups.max(1), refused: 0 }
+        let empty = Sum { bytes: 0, floor_bytes: 0 };
+        Backlog { budget: Budget::of_one(BACKLOG_BYTES_MAX), all: empty, led: empty, groups: groups.max(1), refused: 0 }
     }
 
-    pub(crate) fn lower_limits(&mut self, bytes_max: usize, led_bytes_max: usize) {
-        self.all.bytes_max = self.all.bytes_max.min(bytes_max);
-        self.led.bytes_max = self.led.bytes_max.min(led_bytes_max);
+    pub(crate) fn set_budget(&mut self, budget: Budget, led_floor_bytes: usize) {
+        self.budget = budget;
+        self.led.floor_bytes = led_floor_bytes;
+    }
+
+    /// Tells the other shards what has been added up.
+    pub(crate) fn announce(&self) {
+        self.budget.announce(self.all.bytes);
+    }
+
+    fn bytes_max(&self, sum: Sum) -> usize {
+        self.budget.free_bytes().max(sum.floor_bytes).min(BACKLOG_BYTES_MAX)
+    }
+
+    /// Returns whether a sum is below its limit, as far as that is known without asking the other shards.
+    fn is_modest(&self, sum: Sum) -> bool {
+        sum.bytes <= self.budget.equal_share_bytes().min(BACKLOG_BYTES_MAX)
     }
 
     /// Begins to add up the groups again.
@@ -52,7 +69,8 @@ impl Backlog {
 
     /// Returns whether a leader with this backlog must refuse a write.
     pub(super) fn refuses_write(&mut self, group_bytes: usize, write_bytes: usize) -> bool {
-        let is_spared = self.led.bytes <= 2 * self.led.bytes_max && write_bytes <= SMALL_WRITE_BYTES_MAX;
+        let is_spared = self.is_modest(self.led)
+            || (write_bytes <= SMALL_WRITE_BYTES_MAX && self.led.bytes <= 2 * self.bytes_max(self.led));
         !is_spared && self.refuses(self.led, group_bytes)
     }
 
@@ -67,13 +85,17 @@ impl Backlog {
     }
 
     fn refuses(&mut self, sum: Sum, group_bytes: usize) -> bool {
-        let is_refused = sum.bytes > sum.bytes_max && group_bytes > sum.bytes_max / self.groups;
+        if self.is_modest(sum) {
+            return false;
+        }
+        let bytes_max = self.bytes_max(sum);
+        let is_refused = sum.bytes > bytes_max && group_bytes > bytes_max / self.groups;
         self.refused += u64::from(is_refused);
         is_refused
     }
 
     pub(crate) fn limit(&self) -> LimitStatus {
-        let Sum { bytes, bytes_max } = self.all;
-        LimitStatus { name: "backlog_bytes", used: bytes as u64, max: bytes_max as u64, refused: self.refused }
+        let max = self.bytes_max(self.all) as u64;
+        LimitStatus { name: "backlog_bytes", used: self.all.bytes as u64, max, refused: self.refused }
     }
 }

@@ -16,7 +16,7 @@ use crate::types::{LogIndex, NodeId, Term, Tick};
 use crate::wire::envelope::Body;
 use crate::wire::format::{FORMAT_OLDEST, FORMAT_WITH_BOUNDS};
 
-/// How long a key may have expired and still be read: see [`Replica::is_stamp_overdue`].
+/// A stamp that is so late may never come: see [`Replica::is_stamp_overdue`].
 const OVERDUE_MS: u64 = 1_000;
 
 /// The last entries with a stamp that this leader has proposed.
@@ -137,8 +137,8 @@ impl Replica {
     /// Returns whether a key expired long ago, but is still in the store because no stamp has moved
     /// the clock. The leader's next stamp will remove it.
     ///
-    /// A key that has just expired may be read until that stamp arrives. But after an hour without
-    /// a leader, reads must not return what expired during that hour.
+    /// A read that meets such a key [waits for that stamp](crate::machine::due_reads) anyway. Once
+    /// it is overdue, all linearizable reads do, also those that only describe buckets.
     pub(super) fn is_stamp_overdue(&self, now: Tick) -> bool {
         let applied = self.store.clock();
         // While the last stamp has left work behind, the next expiry is not known.

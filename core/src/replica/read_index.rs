@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 
+use crate::machine::due_reads::AwaitedExpiry;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::typed::ReadOp;
 use crate::sorted::SortedMap;
@@ -31,6 +32,23 @@ pub(crate) struct ReadForLeader {
     pub read: WaitingRead,
 }
 
+/// A read that has met something that has expired, and waits for a further entry.
+pub(crate) struct ExpiringRead {
+    pub id: RequestId,
+    pub awaited: AwaitedExpiry,
+    pub since_ms: u64,
+    pub impatience: Impatience,
+}
+
+/// What an [`ExpiringRead`] does if no leader sends that entry.
+#[derive(Clone, Copy)]
+pub(crate) enum Impatience {
+    /// A local read may be stale.
+    ReadsAnyway,
+    /// A linearizable read begins again: see [`WaitingRead::stays`].
+    AsksAgain { stays: bool },
+}
+
 /// The waiting reads of one group.
 pub(super) struct Reads {
     /// Reads that accept a stale answer. They wait only for the end of the turn.
@@ -41,6 +59,7 @@ pub(super) struct Reads {
     round: VecDeque<Question>,
     /// Reads that wait until the entry at their read index is applied.
     confirmed: SortedMap<LogIndex, Confirmed>,
+    pub(super) expiring: Vec<ExpiringRead>,
     next_context: u128,
 }
 
@@ -66,12 +85,19 @@ impl Reads {
         // Rounds count in the low half. 2^32 rounds a second for a century do not reach the high
         // half.
         let next_context = (u128::from(node.rotate_left(32) ^ boot) << 64) | 1;
-        Reads { stale: Vec::new(), new: Vec::new(), round: VecDeque::new(), confirmed: SortedMap::new(), next_context }
+        Reads {
+            stale: Vec::new(),
+            new: Vec::new(),
+            round: VecDeque::new(),
+            confirmed: SortedMap::new(),
+            expiring: Vec::new(),
+            next_context,
+        }
     }
 
     /// Returns whether no linearizable read waits.
     pub(super) fn is_idle(&self) -> bool {
-        self.new.is_empty() && self.round.is_empty() && self.confirmed.is_empty()
+        self.new.is_empty() && self.round.is_empty() && self.confirmed.is_empty() && self.expiring.is_empty()
     }
 
     /// Returns whether no read of any kind waits.
@@ -153,6 +179,7 @@ impl Reads {
     pub(super) fn forget(&mut self, late: &[RequestId]) {
         let is_waited_for = |read: &WaitingRead| late.binary_search(&read.id).is_err();
         self.new.retain(is_waited_for);
+        self.expiring.retain(|read| late.binary_search(&read.id).is_err());
         self.round.iter_mut().for_each(|question| question.reads.retain(is_waited_for));
         self.end_empty_round();
         self.confirmed.retain(|_, confirmed| {

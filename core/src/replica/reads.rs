@@ -8,9 +8,10 @@ use crate::output::{Output, ReadRound};
 use crate::placement::SYSTEM_GROUP;
 use crate::replica::lag::Lag;
 use crate::replica::proposals::Waiter;
-use crate::replica::read_index::{ReadForLeader, WaitingRead};
+use crate::replica::read_index::{ExpiringRead, Impatience, ReadForLeader, WaitingRead};
 use crate::replica::{Replica, Turn};
-use crate::storage_jobs::job::StorageJob;
+use crate::sorted::SortedMap;
+use crate::storage_jobs::job::{StorageJob, TicketedRead};
 use crate::types::{LogIndex, RequestId, Ticket};
 
 impl Replica {
@@ -57,6 +58,7 @@ impl Replica {
         if self.reads.is_empty() {
             return;
         }
+        self.repeat_expiring_reads(turn);
         self.leave_reads_to_leader(turn);
         if let Some(error) = self.refuses_reads() {
             let refused = self.reads.take_stale();
@@ -80,6 +82,41 @@ impl Replica {
             clock_ms = turn.now.wall_ms;
         }
         turn.out.push(Output::Storage(StorageJob::Read { group: self.group, reads, now_ms, clock_ms }));
+    }
+
+    /// Repeats a read once a further entry is applied.
+    pub(crate) fn await_expiry(&mut self, read: ExpiringRead) {
+        self.reads.expiring.push(read);
+    }
+
+    /// Has the store repeat the reads that have waited for an entry, if that has come or is not to be expected.
+    fn repeat_expiring_reads(&mut self, turn: &mut Turn) {
+        let applied = self.applied_index();
+        let has_leader = self.raft.leader().is_some();
+        let late_ms = turn.now.mono_ms.saturating_sub(turn.config.timing.election_ms());
+        let can_read = self.refuses_reads().is_none();
+        let has_advanced = |read: &ExpiringRead| can_read && read.awaited.applied < applied;
+        let is_over = |read: &mut ExpiringRead| has_advanced(read) || !has_leader || read.since_ms <= late_ms;
+        let mut by_time: SortedMap<u64, Vec<TicketedRead>> = SortedMap::new();
+        for read in self.reads.expiring.extract_if(.., is_over).collect::<Vec<_>>() {
+            let clock_ms = match read.impatience {
+                _ if has_advanced(&read) => read.awaited.clock_ms,
+                Impatience::ReadsAnyway if can_read => read.awaited.due_ms.saturating_sub(1),
+                Impatience::ReadsAnyway => {
+                    self.reads.push_stale(read.id, read.awaited.read);
+                    continue;
+                }
+                Impatience::AsksAgain { stays } => {
+                    self.reads.push(WaitingRead { id: read.id, op: read.awaited.read, stays });
+                    continue;
+                }
+            };
+            by_time.entry(clock_ms).or_default().push((Ticket(read.id.0), read.awaited.read));
+        }
+        for (clock_ms, reads) in by_time {
+            let now_ms = turn.now.mono_ms;
+            turn.out.push(Output::Storage(StorageJob::Read { group: self.group, reads, now_ms, clock_ms }));
+        }
     }
 
     /// Returns whether this replica has elected itself, and its log has no room for its vote.

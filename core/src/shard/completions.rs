@@ -52,6 +52,7 @@ impl Shard {
                             self.watch_history(id);
                             self.read_stored_changes(id, read);
                         }
+                        Ok(Reply::ExpiryAwaited(awaited)) => self.await_expiry(now, id, *awaited),
                         result => self.answers.push((Waiter::Local(id), result)),
                     }
                 }

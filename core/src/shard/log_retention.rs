@@ -15,6 +15,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::budget::Budget;
 use crate::config::LogLimits;
 use crate::log::retention::{Plan, Span, plan};
 use crate::log::{LogWriter, Record};
@@ -33,8 +34,9 @@ const TRY_AGAIN_MS: u64 = 500;
 const CHECK_AGAIN_MS: u64 = 20;
 
 /// The progress in clearing the oldest segment.
-#[derive(Default)]
 pub(super) struct Retention {
+    /// The memory for the entries that only others need.
+    pub(super) budget: Budget,
     step: Step,
     /// The earliest time of the next try.
     next_try_ms: u64,
@@ -74,6 +76,11 @@ impl Shard {
 }
 
 impl Retention {
+    pub(super) fn new(limits: &LogLimits) -> Retention {
+        let budget = Budget::of_one(usize::try_from(limits.catch_up_bytes_max).unwrap_or(usize::MAX));
+        Retention { budget, step: Step::Idle, next_try_ms: 0, durable: SortedMap::new(), shipped: SortedMap::new() }
+    }
+
     /// Notes that the store has synced everything up to these entries.
     pub(super) fn persisted(&mut self, applied: SortedMap<GroupId, LogIndex>) {
         (self.step, self.durable) = (Step::Persisted, applied);
@@ -99,6 +106,9 @@ impl Retention {
         replicas: &SortedMap<GroupId, Replica>,
         out: &mut Vec<Output>,
     ) -> Option<Vec<Plan>> {
+        if log.live_segments() <= limits.segments_kept {
+            self.budget.announce(0);
+        }
         let is_due = match self.step {
             // The entries that were written again for the last segment must be on disk first.
             // Otherwise, new entries would wait behind the copies of several segments.
@@ -112,7 +122,7 @@ impl Retention {
             Step::Persisted => true,
         };
         let oldest = (is_due && replicas.values().all(Replica::has_complete_log)).then(|| log.oldest()).flatten()?;
-        let free = without_entries_for_others(&self.durable, &self.shipped, limits.catch_up_bytes_max, replicas);
+        let free = without_entries_for_others(&self.durable, &self.shipped, &self.budget, replicas);
         let plans = plan(&oldest, &spans(&free, replicas));
         // If the segment only stays for other members, a persist would not release it.
         let needs_persist = !is_covered(&plan(&oldest, &spans(&self.durable, replicas)))
@@ -142,12 +152,12 @@ fn is_covered(plans: &[Plan]) -> bool {
 }
 
 /// Returns the index up to which each group's log may be dropped: the store has these entries, and
-/// neither another member nor the backup needs them. The entries for these are limited to
-/// `catch_up_bytes_max`. Members come first, and then groups that need to keep the fewest bytes.
+/// neither another member nor the backup needs them. The entries for these are limited by
+/// the budget. Members come first, and then groups that need to keep the fewest bytes.
 fn without_entries_for_others(
     durable: &SortedMap<GroupId, LogIndex>,
     shipped: &SortedMap<GroupId, LogIndex>,
-    catch_up_bytes_max: u64,
+    budget: &Budget,
     replicas: &SortedMap<GroupId, Replica>,
 ) -> SortedMap<GroupId, LogIndex> {
     let for_members = |_: &GroupId, replica: &Replica| replica.held_for_others();
@@ -156,7 +166,8 @@ fn without_entries_for_others(
         (shipped, truncated) => (shipped >= truncated).then_some(shipped),
     };
     let mut free = durable.clone();
-    let mut left_bytes = catch_up_bytes_max;
+    let bytes_max = budget.fair_bytes() as u64;
+    let mut left_bytes = bytes_max;
     for needed_after in [&for_members as &dyn Fn(&GroupId, &Replica) -> Option<LogIndex>, &for_backup] {
         let held = |(group, &free): (&GroupId, &LogIndex)| {
             let replica = replicas.get(group)?;
@@ -171,6 +182,7 @@ fn without_entries_for_others(
             free.insert(group, from);
         }
     }
+    budget.announce((bytes_max - left_bytes) as usize);
     free
 }
 

@@ -53,6 +53,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::budget::Budget;
 use crate::config::Config;
 use crate::disk_space::DiskSpaces;
 use crate::error::Error;
@@ -134,11 +135,17 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Lowers the limits for the entries that are not applied yet, in bytes: for those of all its groups, and
-    /// for those of the groups that it leads.
+    /// Sets the memory for the entries that are not applied yet. Those of the groups that the shard leads may always
+    /// take `led_floor_bytes`.
     #[doc(hidden)]
-    pub fn limit_backlog(&mut self, bytes_max: usize, led_bytes_max: usize) {
-        self.backlog.lower_limits(bytes_max, led_bytes_max);
+    pub fn limit_backlog(&mut self, budget: Budget, led_floor_bytes: usize) {
+        self.backlog.set_budget(budget, led_floor_bytes);
+    }
+
+    /// Lets the entries that slow members and the backup need use memory that the shards share.
+    #[doc(hidden)]
+    pub fn share_catch_up_memory(&mut self, budget: Budget) {
+        self.retention.budget = budget;
     }
 
     /// Takes one input. Outputs may follow now or at [`Self::end_turn`].

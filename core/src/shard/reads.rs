@@ -12,14 +12,15 @@ use std::ops::ControlFlow;
 
 use crate::error::Error;
 use crate::limits::WATCHES_WAITING_MAX;
+use crate::machine::due_reads::AwaitedExpiry;
 use crate::mutation::{Mutation, is_on};
 use crate::name::KeyRange;
 use crate::operation::ReadMode;
 use crate::operation::typed::{Page, ReadOp, Reply};
 use crate::output::Output;
-use crate::placement::SYSTEM_GROUP;
+use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::replica::proposals::Waiter;
-use crate::replica::read_index::{ReadForLeader, WaitingRead};
+use crate::replica::read_index::{ExpiringRead, Impatience, ReadForLeader, WaitingRead};
 use crate::shard::Shard;
 use crate::shard::requests::{Forwarder, Pending, Progress, Stage};
 use crate::storage_jobs::job::StorageJob;
@@ -96,6 +97,20 @@ impl Shard {
             _ => replica.read_stale(id, op),
         }
         Ok(())
+    }
+
+    /// Lets a read wait for the entry that removes what it has met.
+    pub(super) fn await_expiry(&mut self, now: Tick, id: RequestId, awaited: AwaitedExpiry) {
+        // Without a pending request, the read has been answered.
+        let Some(pending) = self.requests.get(id) else { return };
+        let Some(bucket) = awaited.read.bucket_at_present() else { return };
+        let impatience = match pending.is_local_read {
+            true => Impatience::ReadsAnyway,
+            false => Impatience::AsksAgain { stays: self.execution.has_asked(id) },
+        };
+        if let Some(replica) = self.replicas.get_mut(&group_of(bucket, self.config.groups)) {
+            replica.await_expiry(ExpiringRead { id, awaited, since_ms: now.mono_ms, impatience });
+        }
     }
 
     /// Takes a read from a peer whose own replica cannot answer it.

@@ -58,5 +58,6 @@ impl Replicas {
             of_others.into_iter().for_each(|at_ms| turn.wake_at(at_ms));
             wants_turn || !replica.is_at_rest()
         });
+        turn.backlog.announce();
     }
 }

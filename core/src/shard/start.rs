@@ -158,7 +158,7 @@ impl Shard {
             failed: None,
             log,
             log_disk: LogDisk::default(),
-            retention: Retention::default(),
+            retention: Retention::new(&config.log),
             disk_spaces: DiskSpaces::default(),
             low_space_transfer_ms: 0,
             requests: Requests::new(seed),

@@ -198,7 +198,8 @@ impl<S: Store> Replay<S> {
     }
 
     pub(crate) fn read(&mut self, read: ReadOp) -> Result<Reply, StoreError> {
-        let (reads, clock_ms) = (vec![(Ticket(0), read)], self.machine().clock_ms());
+        // A read counts times to live from the state's own time at least. With no later one, it waits for no expiry.
+        let (reads, clock_ms) = (vec![(Ticket(0), read)], 0);
         match self.perform(StorageJob::Read { group: self.group, reads, now_ms: 0, clock_ms })? {
             StorageDone::Read { mut results, .. } if results.len() == 1 => {
                 results.remove(0).1.map_err(|error| StoreError::Failed(error.to_string()))

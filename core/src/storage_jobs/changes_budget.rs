@@ -1,4 +1,4 @@
-//! The memory that a shard has for recent changes, which watchers read.
+//! The memory that a shard has for recent changes, which watchers read. It shares that with the other shards.
 //!
 //! One write can change more than all of it. A watcher that is between two reads would then miss that
 //! write. So the last two large writes of watched groups stay for a few seconds, in addition. After a large read, they
@@ -6,13 +6,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::budget::Budget;
 use crate::machine::Machine;
 use crate::operation::typed::ReadOp;
 use crate::sorted::SortedMap;
 use crate::types::GroupId;
 
 const BYTES_DEFAULT: usize = 16 << 20;
-/// Any budget has room for a smaller write, unless a test has made it tiny.
+/// The whole budget has room for a smaller write, unless a test has made it tiny.
 const LARGE_BYTES_MIN: usize = 2 << 20;
 /// About how long a watcher waits for the memory of its reply.
 const TURN_PERIODS: u32 = 12;
@@ -20,7 +21,7 @@ const TURN_PERIODS: u32 = 12;
 const PROTECTED_PERIODS: u32 = 2;
 
 pub(super) struct ChangesBudget {
-    bytes_max: usize,
+    budget: Budget,
     /// The present period of maintenance, and the one before.
     periods: [Period; 2],
     /// For how many further periods the last large writes stay.
@@ -41,14 +42,14 @@ struct Period {
 
 impl Default for ChangesBudget {
     fn default() -> ChangesBudget {
-        ChangesBudget::of(BYTES_DEFAULT)
+        ChangesBudget::of(Budget::of_one(BYTES_DEFAULT))
     }
 }
 
 impl ChangesBudget {
-    pub(super) fn of(bytes_max: usize) -> ChangesBudget {
+    pub(super) fn of(budget: Budget) -> ChangesBudget {
         ChangesBudget {
-            bytes_max,
+            budget,
             periods: Default::default(),
             kept_periods: 0,
             unused_periods: 0,
@@ -71,7 +72,8 @@ impl ChangesBudget {
 
     /// Notes the size of the changes that a job has added to a watched group.
     pub(super) fn make_room_for(&mut self, group: GroupId, bytes: usize) {
-        if bytes > LARGE_BYTES_MIN.max(self.bytes_max / 2) {
+        let small_bytes_max = LARGE_BYTES_MIN.max(self.budget.total_bytes() / 2) / self.budget.shards();
+        if bytes > small_bytes_max && bytes > self.budget.fair_bytes() / 2 {
             let before = if self.extra_bytes() > 0 { self.last_large[0] } else { Default::default() };
             self.periods[0].extra_bytes = self.periods[0].extra_bytes.max(bytes + before.1);
             self.last_large = [(group, bytes), before];
@@ -108,7 +110,10 @@ impl ChangesBudget {
     pub(super) fn shrink(&self, machines: &mut SortedMap<GroupId, Machine>) {
         let all = machines.values_mut().flat_map(Machine::all_recent_changes);
         let bytes: usize = all.map(|recent| recent.bytes()).sum();
-        let mut excess = bytes.saturating_sub(self.bytes_max + self.extra_bytes());
+        let counted_bytes = bytes.saturating_sub(self.extra_bytes());
+        let is_modest = counted_bytes <= self.budget.equal_share_bytes();
+        let mut excess = if is_modest { 0 } else { counted_bytes.saturating_sub(self.budget.fair_bytes()) };
+        self.budget.announce(counted_bytes - excess);
         while excess > 0 {
             let all = machines.iter_mut().flat_map(|(group, machine)| {
                 let large = self.last_large.iter().filter(|(written, _)| written == group);

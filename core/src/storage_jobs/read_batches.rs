@@ -193,7 +193,10 @@ impl Verdict {
     pub fn answer(&self, read: &ReadOp) -> Result<Result<Reply, Error>, ReadMode> {
         match self {
             Verdict::Read(ConfirmedView { view, point, .. }) => {
-                answer_from_memory(view, point.group, read, point.clock_ms).ok_or(ReadMode::Local)
+                match answer_from_memory(view, point.group, read, point.clock_ms) {
+                    Some(Ok(Reply::ExpiryAwaited(_))) => Err(ReadMode::Linearizable),
+                    answer => answer.ok_or(ReadMode::Local),
+                }
             }
             Verdict::Send(mode) => Err(*mode),
             Verdict::Fail(error) => Ok(Err(error.clone())),

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::budget::Budget;
 use crate::error::Error;
 use crate::machine::{Catalog, ElementScan, Export, Failure, PastScan};
 use crate::name::KeyRange;
@@ -83,8 +84,8 @@ impl Reader {
     /// Limits the memory that the views of scans keep from being freed. Beyond it, new scans are refused.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_pinned_bytes_max(mut self, bytes: usize) -> Reader {
-        self.scans.pinned_bytes_max = bytes;
+    pub fn with_budget_for_views(mut self, budget: Budget) -> Reader {
+        self.scans.budget = budget;
         self
     }
 
@@ -166,7 +167,11 @@ impl Reader {
     /// since the last call. Dropping them can take milliseconds.
     pub fn close_idle_views(&mut self, now_ms: u64) -> Vec<Arc<StateView>> {
         self.scans.close_idle(now_ms);
-        self.scans.take_unused_views()
+        let unused = self.scans.take_unused_views();
+        if !unused.is_empty() {
+            self.scans.budget.announce(self.pinned_bytes());
+        }
+        unused
     }
 }
 
@@ -218,6 +223,9 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
         }
         ReadOp::Count { bucket, with_sizes } => {
             catalog.check_has_all_keys(bucket)?;
+            if let Some(awaited) = catalog.await_expiry(read, None, clock_ms) {
+                return Ok(Outcome::Answer(Ok(awaited)));
+            }
             if !with_sizes && let Some(info) = catalog.known_count(&*view.store, bucket)? {
                 return Ok(Outcome::Answer(Ok(Reply::Buckets(vec![info]))));
             }
@@ -242,7 +250,13 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
         }
         _ => return Ok(Outcome::Answer(answer_within_limit(catalog, &*view.store, read, clock_ms)?)),
     };
-    Ok(Outcome::FirstPage(Cursor { group, position }.page(view, clock_ms)?.with_narrow_view()))
+    let page = Cursor { group, position }.page(view, clock_ms)?;
+    if catalog.has_expiries_by(clock_ms)
+        && let Some(awaited) = catalog.await_expiry(read, page.if_last().as_ref(), clock_ms)
+    {
+        return Ok(Outcome::Answer(Ok(awaited)));
+    }
+    Ok(Outcome::FirstPage(page.with_narrow_view()))
 }
 
 impl ReadOp {
@@ -321,7 +335,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         | ReadOp::Changes { .. }
         | ReadOp::ChangesEnd => unreachable!("scans have cursors, and the worker reads changes"),
     };
-    Ok(answer.map(|reply| read.bound(reply)))
+    Ok(answer.map(|reply| catalog.await_expiry(read, Some(&reply), clock_ms).unwrap_or_else(|| read.bound(reply))))
 }
 
 /// Ends a read at the first key whose record is too large, with an error that nobody sees.

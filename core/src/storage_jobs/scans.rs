@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use crate::budget::Budget;
 use crate::error::Error;
 use crate::limits::{HISTORY_SCANS_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
 use crate::machine::keys::group_range;
@@ -50,6 +51,11 @@ pub(super) struct ReadPage {
 }
 
 impl ReadPage {
+    /// Returns the page as a reply, if no other one follows.
+    pub(super) fn if_last(&self) -> Option<Reply> {
+        self.rest.is_none().then(|| Reply::Page(self.page.clone()))
+    }
+
     /// Lets the rest of the scan keep only the memory that it will read.
     pub(super) fn with_narrow_view(mut self) -> ReadPage {
         let Some(Cursor { group, position }) = &mut self.rest else { return self };
@@ -123,7 +129,8 @@ pub(super) struct Scans {
     unused_views: Vec<Arc<StateView>>,
     last_id: u64,
     refused: u64,
-    pub(super) pinned_bytes_max: usize,
+    /// The memory that the views may keep from being freed.
+    pub(super) budget: Budget,
 }
 
 impl Scans {
@@ -138,7 +145,7 @@ impl Scans {
             unused_views: Vec::new(),
             last_id,
             refused: 0,
-            pinned_bytes_max: usize::MAX,
+            budget: Budget::of_one(usize::MAX),
         }
     }
 
@@ -162,9 +169,10 @@ impl Scans {
             return Err(Error::Overloaded(format!(
                 "the scans in progress keep {} bytes of recent writes in memory, the maximum: try again when one has \
                  ended (the node's --memory)",
-                self.pinned_bytes_max
+                self.budget.free_bytes()
             )));
         }
+        self.budget.announce(self.pinned_bytes(Some(cursor.pinned())));
         self.last_id += 1;
         let id = ViewId::here(self.last_id | if is_of_history { ViewId::OF_HISTORY } else { 0 });
         page.next = Some(id);
@@ -179,9 +187,9 @@ impl Scans {
 
     /// Returns whether a new view may stay open. Closes idle ones to make room for it.
     fn make_room_for(&mut self, new: Pinned, now_ms: u64) -> bool {
-        let light_bytes_max = self.pinned_bytes_max / LIGHT_VIEWS_PER_LIMIT;
+        let light_bytes_max = self.budget.total_bytes() / LIGHT_VIEWS_PER_LIMIT;
         let is_heavy = |open: &OpenScan| open.cursor.pinned().bytes > light_bytes_max;
-        while new.bytes > light_bytes_max && self.pinned_bytes(Some(new)) > self.pinned_bytes_max {
+        while new.bytes > light_bytes_max && self.pinned_bytes(Some(new)) > self.budget.free_bytes() {
             let heavy = self.open.iter().filter(|(_, open)| is_heavy(open));
             match heavy.map(|(id, open)| (open.used_ms, *id)).min() {
                 None => break,

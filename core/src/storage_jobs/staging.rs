@@ -21,13 +21,13 @@ use crate::limits::KEY_BYTES_MAX;
 use crate::machine::SET_BY_CLIENT;
 use crate::machine::keys::{
     Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP, KIND_HISTORY,
-    KIND_LEASES, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, take_number,
+    KIND_LEASES, KIND_LEDGER, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, take_number,
 };
 use crate::machine::pieces::check_piece_record;
 use crate::machine::rounds::links::check_round_record;
 use crate::machine::{
     Aspect, Bucket, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record, check_heap_record,
-    check_lease_record, check_replaced_record, keys,
+    check_lease_record, check_ledger_record, check_replaced_record, keys,
 };
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
@@ -229,6 +229,7 @@ impl Staging {
                 KIND_LEASES => check_lease_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
                 KIND_HEAP => check_heap_record(self.after_data_version(&key[1..], &records)?, value.clone())?,
                 KIND_FORMER_NAMES if key.len() == 1 => {}
+                KIND_LEDGER => check_ledger_record(&key[1..], value.clone())?,
                 KIND_ROUND => check_round_record(&key[1..], value.clone())?,
                 KIND_PIECE => _ = check_piece_record(&key[1..], &value)?,
                 KIND_DATA => self.check_value(&key, value.clone(), &records)?,

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
+use crate::budget::Budget;
 use crate::knobs::Knob;
 use crate::machine::{BucketBounds, Machine, MemoryBounds, TypedReplies as Replies, keys};
 use crate::mutation::{Mutation, is_on};
@@ -84,7 +85,14 @@ impl<S: Store> StorageWorker<S> {
     /// Limits the memory for recent changes, which watchers read.
     #[must_use]
     pub fn with_changes_bytes_max(self, bytes: usize) -> StorageWorker<S> {
-        StorageWorker { changes_budget: ChangesBudget::of(bytes), ..self }
+        self.with_changes_budget(Budget::of_one(bytes))
+    }
+
+    /// Lets the recent changes use memory that the shards share.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_changes_budget(self, budget: Budget) -> StorageWorker<S> {
+        StorageWorker { changes_budget: ChangesBudget::of(budget), ..self }
     }
 
     /// Lets the worker hold `lock` while it applies an entry that reads much. If the workers of a

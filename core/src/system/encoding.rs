@@ -12,7 +12,8 @@
 //! end are of the members that were removed last, oldest first. The flags of members without a vote
 //! are set only when the cluster's format has them.
 //!
-//! If a cluster has ever had a region, the highest bit of the first byte is set, and the regions follow at the end.
+//! If a cluster has ever had a region, the highest bit of the first byte is set, and the regions follow at the end. The
+//! next bit says the same of the keys and former members of `system::fencing`, which follow the regions.
 //!
 //! There are seven older formats:
 //! - Format 1 has no incarnations of removed members. It is only read.
@@ -43,6 +44,7 @@ const FORMAT_WITHOUT_IDENTITIES: u8 = 3;
 const FORMAT_NEVER_RAISED: u8 = 2;
 const FORMAT_WITHOUT_REMOVED: u8 = 1;
 const HAS_REGIONS: u8 = 1 << 7;
+const HAS_FENCING: u8 = 1 << 6;
 const HAS_INCARNATION: u8 = 1;
 const IS_EXPECTED: u8 = 1 << 1;
 const IS_LEAVING: u8 = 1 << 2;
@@ -63,7 +65,8 @@ impl Members {
             _ => FORMAT_WITHOUT_BACKUP,
         };
         let has_regions = self.regions != Default::default();
-        out.put_u8(if has_regions { format | HAS_REGIONS } else { format });
+        let has_fencing = self.fencing != Default::default();
+        out.put_u8(format | flag(has_regions, HAS_REGIONS) | flag(has_fencing, HAS_FENCING));
         out.put_u64_le(self.changes);
         out.put_u64_le(self.next_id);
         out.put_u16_le(self.by_id.len() as u16);
@@ -89,6 +92,9 @@ impl Members {
         }
         if has_regions {
             self.regions.put(&mut out);
+        }
+        if has_fencing {
+            self.fencing.put(&mut out);
         }
         out.into()
     }
@@ -120,7 +126,7 @@ impl Members {
 
     pub(crate) fn take(input: &mut Cursor) -> Result<Members, DecodeError> {
         let first_byte = input.u8()?;
-        let format = first_byte & !HAS_REGIONS;
+        let format = first_byte & !(HAS_REGIONS | HAS_FENCING);
         if !(FORMAT_WITHOUT_REMOVED..=FORMAT).contains(&format) {
             return Err(DecodeError("unknown format of the members"));
         }
@@ -168,14 +174,23 @@ impl Members {
                 return Err(DecodeError("regions that are not possible"));
             }
         }
+        if first_byte & HAS_FENCING != 0 {
+            members.fencing = Codec::take(input, 0)?;
+            if !members.fencing.is_valid() {
+                return Err(DecodeError("keys or former members that are not possible"));
+            }
+        }
         Ok(members)
     }
+}
+
+fn flag(is_set: bool, flag: u8) -> u8 {
+    if is_set { flag } else { 0 }
 }
 
 impl Member {
     fn encode(&self, out: &mut Vec<u8>) {
         out.put_u64_le(self.id.0);
-        let flag = |set, flag| if set { flag } else { 0 };
         out.put_u8(
             flag(self.incarnation.is_some(), HAS_INCARNATION)
                 | flag(self.expected, IS_EXPECTED)

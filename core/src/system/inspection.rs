@@ -16,6 +16,7 @@ impl Members {
             backup: self.last_backup().cloned(),
             backup_state: self.backup_state.clone(),
             regions: self.regions.placements.iter().map(|placed| (placed.member, placed.region.clone())).collect(),
+            keys: self.fencing.keys.iter().map(|stored| (stored.member, stored.key.clone())).collect(),
             primary_region: self.regions.primary.clone(),
             promotions: self.regions.promotions,
         }

@@ -9,6 +9,7 @@ use crate::error::Error;
 use crate::limits::{ADDRESS_BYTES_MAX, NODE_NAME_BYTES_MAX};
 use crate::placement::SYSTEM_GROUP;
 use crate::sorted::SortedMap;
+use crate::system::fencing::Fencing;
 use crate::system::regions::Regions;
 use crate::system::{BackupSetting, BackupState, Identities};
 use crate::types::{GroupId, Incarnation, NodeId};
@@ -79,6 +80,7 @@ pub struct Members {
     pub(super) backup: Option<Box<BackupSetting>>,
     pub(super) backup_state: BackupState,
     pub(super) regions: Regions,
+    pub(super) fencing: Fencing,
     /// Whether some members are known only from a peer. Not stored.
     has_unconfirmed: bool,
 }

@@ -11,6 +11,7 @@ mod backup_setting;
 mod backup_state;
 mod changes;
 mod encoding;
+pub(crate) mod fencing;
 pub(crate) mod format_upgrade;
 mod identities;
 #[cfg(feature = "model")]

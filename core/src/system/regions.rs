@@ -6,11 +6,15 @@
 
 use std::fmt;
 
+use bytes::Bytes;
+
 use crate::codec::codec;
 use crate::error::Error;
 use crate::limits::{MEMBERS_MAX, NODE_NAME_BYTES_MAX};
+use crate::system::fencing::KEY_BYTES;
 use crate::system::{Member, Members, Vote, check_name};
 use crate::types::NodeId;
+use crate::wire::format::{FORMAT_WITH_REGIONS, FORMAT_WITH_SIGNED_FENCES};
 
 /// A region with this many voters survives the loss of one. No promotion needs more.
 const VOTERS_NEEDED_MAX: usize = 3;
@@ -67,6 +71,13 @@ pub enum RegionChange {
         /// As for [`RegionChange::Promote`].
         promotions: u64,
     },
+    /// Stores the public key with which the others verify a [fence](super::fencing) of a member.
+    SetKey {
+        /// The member.
+        member: NodeId,
+        /// Its key.
+        key: Bytes,
+    },
 }
 
 codec! { struct Regions { primary, promotions, forced, placements } }
@@ -77,6 +88,7 @@ codec! {
         0: Place { member, region },
         1: Promote { region, voters, promotions },
         2: PromoteAll { promotions },
+        3: SetKey { member, key },
     }
 }
 
@@ -128,7 +140,20 @@ impl RegionChange {
                 Err(Error::invalid(format!("a cluster has at most {MEMBERS_MAX} members")))
             }
             RegionChange::Place { region, .. } | RegionChange::Promote { region, .. } => check_region(region),
-            RegionChange::PromoteAll { .. } => Ok(()),
+            RegionChange::SetKey { key, .. } if key.len() != KEY_BYTES => {
+                Err(Error::invalid(format!("the key of a member has {KEY_BYTES} bytes")))
+            }
+            RegionChange::PromoteAll { .. } | RegionChange::SetKey { .. } => Ok(()),
+        }
+    }
+
+    /// Returns the format that introduced the change.
+    pub(crate) fn format(&self) -> u16 {
+        match self {
+            RegionChange::Place { .. } | RegionChange::Promote { .. } | RegionChange::PromoteAll { .. } => {
+                FORMAT_WITH_REGIONS
+            }
+            RegionChange::SetKey { .. } => FORMAT_WITH_SIGNED_FENCES,
         }
     }
 }
@@ -139,6 +164,7 @@ impl fmt::Display for RegionChange {
             RegionChange::Place { member, region } => write!(f, "place member {member} in region {region}"),
             RegionChange::Promote { region, .. } => write!(f, "promote region {region}"),
             RegionChange::PromoteAll { .. } => write!(f, "promote all regions"),
+            RegionChange::SetKey { member, .. } => write!(f, "store the key of member {member}"),
         }
     }
 }
@@ -191,6 +217,11 @@ impl Members {
             RegionChange::Place { member, region } if self.regions.of(*member) == Some(region) => return Ok(()),
             RegionChange::Promote { region, .. } if self.regions.primary.as_ref() == Some(region) => return Ok(()),
             RegionChange::PromoteAll { .. } if self.regions.primary.is_none() => return Ok(()),
+            RegionChange::SetKey { member, key } if self.fencing.key_of(*member) == Some(key) => return Ok(()),
+            RegionChange::SetKey { member, key } => {
+                self.get(*member).ok_or_else(|| no_such_member(*member))?;
+                self.fencing.set_key(*member, key);
+            }
             RegionChange::Place { member, region } => self.place(*member, region)?,
             RegionChange::Promote { region, voters, promotions } => {
                 self.regions.check_no_promotion_since(*promotions)?;
@@ -206,7 +237,7 @@ impl Members {
     }
 
     fn place(&mut self, id: NodeId, region: &str) -> Result<(), Error> {
-        let member = self.get(id).ok_or_else(|| Error::NotFound(format!("there is no member with the id {id}")))?;
+        let member = self.get(id).ok_or_else(|| no_such_member(id))?;
         if let (Vote::Has, Some(primary)) = (member.vote, &self.regions.primary) {
             let name = &member.name;
             return Err(Error::Refused(format!(
@@ -239,9 +270,10 @@ impl Members {
         Ok(())
     }
 
-    /// Forgets the regions of those that are no members any more.
+    /// Forgets the regions and the keys of those that are no members any more.
     pub(super) fn drop_former_placements(&mut self) {
         self.regions.placements.retain(|placed| self.by_id.contains_key(&placed.member));
+        self.fencing.keys.retain(|stored| self.by_id.contains_key(&stored.member));
     }
 
     /// Lets the region of the only member vote, after a recovery from a lost quorum.
@@ -260,6 +292,10 @@ impl Members {
         self.regions.forced = Some(ForcedPromotion { region, epoch });
         Ok(())
     }
+}
+
+fn no_such_member(id: NodeId) -> Error {
+    Error::NotFound(format!("there is no member with the id {id}"))
 }
 
 fn too_few_voters(region: &str, count: usize, needed: usize) -> Error {

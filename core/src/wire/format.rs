@@ -113,6 +113,10 @@ pub const FORMAT_WITH_MEMBER_KEYS: u16 = 20;
 #[doc(hidden)]
 pub const FORMAT_WITH_LOGOUTS: u16 = 20;
 
+/// The format that introduced the stored keys of members, with which a cluster verifies a fence in its backup.
+#[doc(hidden)]
+pub const FORMAT_WITH_SIGNED_FENCES: u16 = 20;
+
 /// The first format of each corrected result. Entries of earlier formats keep the wrong one, so that all replicas and
 /// all restores apply them alike.
 #[doc(hidden)]
@@ -136,4 +140,10 @@ pub mod corrections {
     pub const CONSUL_HISTORY_YIELDS: u16 = 19;
     /// An import from etcd does not drop the complete copy in a protected bucket in order to begin again.
     pub const PROTECTION_KEEPS_IMPORTED_COPY: u16 = 19;
+    /// In a bucket with history, an entry removes the expired keys that its commands name before it runs them.
+    pub const WRITE_MEETS_NO_EXPIRED_KEY: u16 = 20;
+    /// No number of later writes makes a group forget an idempotency key within the promised time.
+    pub const IDEMPOTENCY_KEYS_STAY: u16 = 20;
+    /// A keyspace repeats no version of a dropped bucket with its name, also if that was no keyspace.
+    pub const DROPPED_NAMES_ARE_REMEMBERED: u16 = 20;
 }

@@ -223,7 +223,10 @@ impl Node {
             let seed = self.id * 1000 + self.starts;
             let (mut shard, worker) = start_shard(self.config(number), seed, self.now, &found, self.store.clone())
                 .map_err(|error| error.to_string())?;
-            shard.limit_backlog(self.settings.backlog_bytes_max, self.settings.backlog_bytes_max);
+            shard.limit_backlog(
+                drey_core::internal::Budget::of_one(self.settings.backlog_bytes_max),
+                self.settings.backlog_bytes_max,
+            );
             if self.settings.has_spool {
                 shard.enable_spool();
             }

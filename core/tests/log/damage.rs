@@ -38,7 +38,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 64, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_flipped_bit_in_a_needed_batch_is_damage_if_a_later_batch_attests_it(
+    fn a_flipped_bit_in_a_needed_batch_is_corrected_or_is_damage(
         bytes in prop::collection::vec(any::<u8>(), 200..1500),
         places in prop::collection::vec((any::<prop::sample::Index>(), any::<prop::sample::Index>(), 0..8usize), 20),
     ) {
@@ -48,17 +48,18 @@ proptest! {
                 if !batches.is_empty() {
                     let batch = batches[batch.index(batches.len())];
                     let byte = batch.offset as usize + byte.index(batch.bytes);
-                    // This includes twelve reserved bytes, which the header's checksum covers too.
-                    let damage = recover(&flipped(&node.disk, batch.segment, byte, *bit)).expect_err("it is broken");
-                    prop_assert!(is_loss(&damage), "{damage}");
-                    prop_assert_eq!(damage.segment, batch.segment);
-                    prop_assert_eq!(damage.offset, batch.offset);
+                    // The last batch of a segment is corrected before a later segment can attest it.
+                    match recover(&flipped(&node.disk, batch.segment, byte, *bit)) {
+                        Ok(log) => prop_assert!(rot::is_corrected(&log, &batch) && log.groups == node.latest),
+                        Err(damage) => {
+                            prop_assert!(is_loss(&damage), "{damage}");
+                            prop_assert_eq!((damage.segment, damage.offset), (batch.segment, batch.offset));
+                        }
+                    }
                 }
-                // The last batch may just as well be unfinished, unless files were deleted because
-                // it allows that.
                 let byte = last.offset as usize + byte.index(last.bytes);
-                let cut = recover(&flipped(&node.disk, last.segment, byte, *bit));
-                prop_assert!(matches!(&cut, Ok(_) | Err(Damage { what: DamageKind::Missing, .. })), "{cut:?}");
+                let log = recover(&flipped(&node.disk, last.segment, byte, *bit)).expect("it is corrected");
+                prop_assert!(rot::is_corrected(&log, &last) && log.groups == node.latest, "at {byte}");
             }
         }
     }
@@ -122,11 +123,10 @@ proptest! {
 
 /// Flips a bit in each byte of a small log, one after the other.
 #[test]
-fn no_flipped_bit_changes_attested_records() {
+fn no_flipped_bit_changes_records() {
     let bytes: Vec<u8> = (0..300u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     let mut node = settled(16 << 10, &bytes);
     let good = recover(&node.disk).expect("nothing is broken");
-    let last: Vec<Written> = attested(&node).into_iter().map(|(_, last)| last).collect();
     let (mut refused, mut harmless) = (0, 0);
     let segments: Vec<(SegmentId, usize)> =
         node.disk.files.iter().map(|(segment, file)| (*segment, file.seen().len())).collect();
@@ -139,11 +139,7 @@ fn no_flipped_bit_changes_attested_records() {
                     refused += 1;
                 }
                 Ok(recovered) => {
-                    let in_last = last.iter().any(|last| {
-                        let range = last.offset as usize..last.offset as usize + last.bytes;
-                        last.segment == segment && range.contains(&byte)
-                    });
-                    assert!(in_last || recovered == good, "{segment} at {byte}");
+                    assert!(recovered.groups == good.groups, "{segment} at {byte}");
                     harmless += 1;
                 }
             }

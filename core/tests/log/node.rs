@@ -181,6 +181,7 @@ impl Node {
             0 => Record::HardState(
                 group,
                 HardState {
+                    lost: None,
                     term,
                     vote: [None, Some(NodeId(1)), Some(NodeId(u64::MAX))][choices.below(3)],
                     commit: log.truncated.0,

@@ -2,7 +2,7 @@
 //! use it.
 
 use drey_core::GroupId;
-use drey_core::log::{BLOCK_BYTES, SegmentId};
+use drey_core::log::{BLOCK_BYTES, RecoveredLog, SegmentId, TailKind};
 
 use super::choices::Choices;
 use super::model::{self, Groups};
@@ -93,9 +93,19 @@ impl Intact<'_> {
     }
 }
 
+/// Returns whether recovery says that it has corrected a batch.
+pub(super) fn is_corrected(log: &RecoveredLog, batch: &Written) -> bool {
+    let places = batch.offset..batch.offset + batch.bytes as u64;
+    log.tails
+        .iter()
+        .any(|tail| tail.kind == TailKind::Corrected && tail.segment == batch.segment && places.contains(&tail.offset))
+}
+
 fn judge(node: &Node, broken: &super::disk::Disk) {
     let intact = Intact { node, broken };
     let result = recover(broken);
+    let is_kept =
+        |written: &Written| intact.batch(written) || result.as_ref().is_ok_and(|log| is_corrected(log, written));
     let needed = |segment: SegmentId| !node.disk.is_released(segment);
     let files_are_whole = node.disk.files.keys().all(|segment| !needed(*segment) || intact.file(*segment));
     let mut all_whole = files_are_whole;
@@ -103,7 +113,7 @@ fn judge(node: &Node, broken: &super::disk::Disk) {
     let mut good = Vec::new();
     for (shard, chain) in &node.written {
         let first_needed = chain.iter().position(|written| needed(written.segment)).unwrap_or(chain.len());
-        let state: Vec<bool> = chain[first_needed..].iter().map(|written| intact.batch(written)).collect();
+        let state: Vec<bool> = chain[first_needed..].iter().map(is_kept).collect();
         let whole = state.iter().take_while(|intact| **intact).count();
         all_whole &= whole == state.len();
         if state[whole..].iter().any(|intact| *intact) {

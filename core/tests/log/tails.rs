@@ -2,7 +2,7 @@
 //! do not belong to the log.
 
 use bytes::Bytes;
-use drey_core::log::{BLOCK_BYTES, Damage, DamageKind, HardState, LogScan, Record, SegmentHeader, SegmentId};
+use drey_core::log::{BLOCK_BYTES, Damage, DamageKind, HardState, LogScan, Record, SegmentHeader, SegmentId, TailKind};
 use drey_core::storage_jobs::SnapshotMeta;
 use drey_core::{ClusterId, LogIndex, NodeId, Term};
 
@@ -25,6 +25,29 @@ fn seal(chain: &mut Chain) -> usize {
     recovered.seals.len()
 }
 
+fn tail_kinds(chain: &Chain) -> Vec<TailKind> {
+    chain.recover().expect("nothing is broken").tails.iter().map(|tail| tail.kind).collect()
+}
+
+#[test]
+fn any_wrong_byte_of_the_last_batch_is_corrected_for_good() {
+    let mut chain = Chain::new(32 << 10);
+    chain.push_and_write(append(1, 10));
+    let write = chain.push_and_write(append(2, 5000));
+    let whole = chain.disk.clone();
+    let written = chain.recover().expect("nothing is broken").groups;
+    for position in (0..200).chain((200..write.len()).step_by(37)) {
+        chain.disk = whole.clone();
+        for bit in [position % 8, (position + 3) % 8].into_iter().take(1 + position % 2) {
+            chain.disk.flip(write.segment, write.offset as usize + position, bit);
+        }
+        assert_eq!(tail_kinds(&chain), [TailKind::Corrected], "byte {position}");
+        assert_eq!(seal(&mut chain), 2);
+        assert_eq!(tail_kinds(&chain), []);
+        assert_eq!(chain.recover().expect("nothing is broken").groups, written);
+    }
+}
+
 #[test]
 fn without_a_log_the_first_epoch_begins() {
     let recovered = recover(&Disk::default()).expect("nothing is broken");
@@ -42,6 +65,7 @@ fn an_unfinished_tail_is_cut_and_stays_cut() {
     // The last of its three blocks was not written.
     chain.disk.overwrite(write.segment, write.offset as usize + 2 * BLOCK_BYTES, &[0; BLOCK_BYTES]);
     assert_eq!(chain.entries(), [1]);
+    assert_eq!(tail_kinds(&chain), [TailKind::Cut]);
     assert_eq!(seal(&mut chain), 1);
     assert_eq!(chain.entries(), [1]);
     // Even if the missing block came back: the seal has replaced the first one.
@@ -203,7 +227,7 @@ fn files_of_others_and_of_newer_versions_are_refused() {
 fn an_unfinished_snapshot_is_known_and_an_installed_one_replaces_the_log() {
     let meta = SnapshotMeta { index: LogIndex(50), term: Term(3), configuration: Bytes::from_static(b"voters") };
     let mut chain = Chain::new(64 << 10);
-    let state = HardState { term: Term(3), vote: Some(NodeId(2)), commit: LogIndex(1) };
+    let state = HardState { term: Term(3), vote: Some(NodeId(2)), commit: LogIndex(1), lost: None };
     chain.push_and_write(append(1, 10));
     chain.push_and_write(Record::HardState(GROUP, state));
     chain.push_and_write(Record::SnapshotIntent(GROUP, meta.clone()));

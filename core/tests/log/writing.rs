@@ -113,19 +113,12 @@ fn the_last_block_of_a_segment_stays_free_for_the_seal() {
 }
 
 #[test]
-fn an_idle_shard_attests_its_last_write_once_after_a_while() {
+fn an_idle_shard_attests_its_last_write_once_at_the_next_tick() {
     let mut chain = Chain::new(SEGMENT);
     chain.push_and_write(append(1, 10));
-    let mut ticks = 0;
-    let attest = loop {
-        chain.writer.idle();
-        ticks += 1;
-        if let Some(write) = chain.write() {
-            break write;
-        }
-        assert!(ticks < 1000, "it never came");
-    };
-    assert!(ticks > 1);
+    assert!(chain.write().is_none());
+    chain.writer.idle();
+    let attest = chain.write().expect("an empty batch");
     assert_eq!((attest.sequence(), attest.len()), (2, BLOCK_BYTES));
     for _ in 0..1000 {
         chain.writer.idle();

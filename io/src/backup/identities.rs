@@ -11,6 +11,7 @@ use drey_core::internal::sorted::{IndirectSort, SortedSet};
 use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
 use drey_core::system::{Identities, Members, SystemWrite};
+use drey_core::wire::format::FORMAT_WITH_LOGOUTS;
 
 use super::repeat::{PATIENCE, START_PATIENCE, is_temporary, repeat};
 use crate::calls::members::members_now;
@@ -137,7 +138,8 @@ impl Plan {
         let will_exist = |user: &User| added.contains(user.name.as_str()) || present.user(&user.name).is_some();
         let names = AccessChange::of_revoked_names(&self.archived, will_exist);
         let mut writes: Vec<_> = names.into_iter().map(|change| (Write::ChangeAccess(change.into()), 0)).collect();
-        if !self.archived.has_records() {
+        let has_grant_times = members.format() >= FORMAT_WITH_LOGOUTS;
+        if !self.archived.has_records() && !has_grant_times {
             let create = |user: &User| SystemWrite::CreateIdentity { identity: user.identity(), only_first: false };
             writes.extend(users.map(|user| (Write::System(create(user)), 1)));
             return writes;
@@ -151,7 +153,11 @@ impl Plan {
                 && let Some(record) = records.next()
             {
                 users += u64::from(matches!(record, Record::User(_)));
-                change.put(present, record);
+                if has_grant_times {
+                    change.put_restored(present, record, runtime::now().wall_ms);
+                } else {
+                    change.put(present, record);
+                }
             }
             change.enforces = records.peek().is_none() && !self.archived.is_empty();
             writes.push((Write::ChangeAccess(change.into()), users));
@@ -162,14 +168,13 @@ impl Plan {
     /// Returns whether a record is no user, and is added.
     fn adds_other(&self, record: &Record, present: &Identities) -> bool {
         let fits = match record {
-            Record::User(_) => false,
+            Record::User(_) | Record::GrantTime(_) => false,
             Record::Issuer(issuer) => self.has_same_roles(issuer.roles(), present),
             Record::Role(_)
             | Record::RevokedCertificate(_)
             | Record::AdmittedNode(_)
             | Record::BoundQuota(_)
-            | Record::Logouts(_)
-            | Record::GrantTime(_) => true,
+            | Record::Logouts(_) => true,
         };
         fits && present.record(&record.name()).is_none()
     }

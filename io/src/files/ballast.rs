@@ -46,8 +46,9 @@ pub(crate) struct Disk {
 }
 
 impl Ballast {
-    pub(crate) fn of(config: &Config) -> Ballast {
-        let segments_bytes = 2 * u64::from(config.shard_count()) * config.log.segment_bytes;
+    /// `chains` is the number of shards with a log.
+    pub(crate) fn of(config: &Config, chains: u32) -> Ballast {
+        let segments_bytes = u64::from(drey_core::log::segments_at_start(chains)) * config.log.segment_bytes;
         let small_bytes = segments_bytes.saturating_sub(2 * config.log.segment_bytes) + SMALL_FILES_BYTES;
         Ballast {
             path: config.data_dir.join(FILE),
@@ -129,7 +130,7 @@ mod tests {
     /// Returns the size of the file after each step. A step has the free space without the file,
     /// the size of the node's other files, and the time. Sizes are in MiB.
     fn sizes(steps: &[(u64, u64, u64)]) -> Vec<u64> {
-        let mut ballast = Ballast::of(&Config { shards: Some(1), ..Config::new("") });
+        let mut ballast = Ballast::of(&Config::new(""), 1);
         let (start, mut bytes) = (Instant::now(), 0);
         let step = |&(free, own, seconds): &(u64, u64, u64)| {
             let disk =
@@ -150,7 +151,7 @@ mod tests {
 
     #[test]
     fn it_never_takes_the_reserve() {
-        let mut ballast = Ballast::of(&Config { shards: Some(4), ..Config::new("") });
+        let mut ballast = Ballast::of(&Config::new(""), 8);
         let disk = Disk { free_bytes: 342 << 20, reserve_bytes: 256 << 20, own_bytes: 0 };
         assert_eq!(ballast.wanted_bytes(0, disk, Instant::now()), 0);
     }

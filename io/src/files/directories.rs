@@ -132,7 +132,7 @@ fn make_room(config: &Config) {
     // Otherwise the node runs already, or its directory cannot be used. The start reports that.
     if let Ok(_lock) = DirectoryLock::acquire(&config.data_dir) {
         leftovers::remove(&config.data_dir);
-        ballast::Ballast::of(config).release_for_start(config.min_free_disk);
+        ballast::Ballast::of(config, config.shard_count()).release_for_start(config.min_free_disk);
     }
 }
 

@@ -1,6 +1,7 @@
 //! The memory budget of a node, and how it is divided. [`system`] finds the default, and [`in_use`] has what the parts take.
 
 pub(crate) mod in_use;
+pub(crate) mod shard_budgets;
 mod system;
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -195,14 +196,14 @@ impl MemoryPlan {
         to_usize(self.budget / 12 / u64::from(shards) / segment_bytes.max(1)).max(1)
     }
 
-    /// Returns each shard's part for the entries that are not applied yet.
-    pub(crate) fn backlog_bytes(self, shards: u32) -> usize {
-        to_usize(self.budget / 16 / u64::from(shards))
+    /// Returns the part for the entries that are not applied yet.
+    pub(crate) fn backlog_bytes(self) -> usize {
+        to_usize(self.budget / 16)
     }
 
-    /// Returns each shard's part for the write buffers that the views of scans keep.
-    pub(crate) fn scan_view_bytes(self, shards: u32) -> usize {
-        to_usize(self.budget / 16 / u64::from(shards))
+    /// Returns the part for the write buffers that the views of scans keep.
+    pub(crate) fn scan_view_bytes(self) -> usize {
+        to_usize(self.budget / 16)
     }
 
     /// Returns the number of tasks that run at once. There are at least two, so that one identity

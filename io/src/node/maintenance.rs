@@ -2,7 +2,6 @@
 //! resource usage, keeps the ballast, reloads changed secrets and certificates, saves the list of
 //! members, passes changed settings to the shards, and verifies the log.
 
-use std::sync::atomic::Ordering;
 use std::sync::{PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -44,8 +43,14 @@ impl Maintenance {
     /// Does the work once, and starts the thread that repeats it.
     pub(crate) fn start(config: Config, node: NodeHandle) -> std::io::Result<Maintenance> {
         let settings = vec![config.live(); node.mailboxes.len()];
-        let mut done =
-            LastRun { rounds: 0, members: None, settings, space: DiskSpace::default(), ballast: Ballast::of(&config) };
+        let chains = config.shard_count().min(node.shared.identity.groups + 1);
+        let mut done = LastRun {
+            rounds: 0,
+            members: None,
+            settings,
+            space: DiskSpace::default(),
+            ballast: Ballast::of(&config, chains),
+        };
         let interval = Duration::from_millis(config.scrub.interval_ms);
         let owner = (node.shared.identity.cluster(), node.shared.node());
         let directories = node.shared.directories.as_ref();
@@ -114,8 +119,10 @@ fn wait_and_watch_space(
 
 /// A shard whose mailbox is full gets the next measurement.
 fn tell_space(node: &NodeHandle, space: DiskSpace) {
-    node.shared.is_below_disk_reserve.store(space.free_bytes < space.reserve_bytes, Ordering::Relaxed);
     let indexes = index_memory(node);
+    let mut measured = node.shared.indexes.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+    *measured = (indexes, indexes.level(measured.1));
+    drop(measured);
     node.mailboxes.iter().for_each(|mailbox| drop(mailbox.send(Mail::Space(space, indexes))));
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod known_indexes;
 pub(crate) mod maintenance;
 pub(crate) mod program;
 pub(crate) mod program_state;
+pub(crate) mod promotion;
 pub(crate) mod quorum_error;
 pub(crate) mod readiness;
 #[cfg(feature = "join")]
@@ -17,6 +18,7 @@ pub(crate) mod sessions;
 mod shard_count;
 mod shards;
 pub(crate) mod shared;
+pub(crate) mod signed_fence;
 pub(crate) mod standby;
 pub(crate) mod start;
 

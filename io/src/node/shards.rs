@@ -26,6 +26,7 @@ use crate::files::identity::{Identity, random_u64};
 use crate::files::log_files::LogDirectory;
 use crate::files::positions::PositionsFile;
 use crate::memory::MemoryPlan;
+use crate::memory::shard_budgets::ShardBudgets;
 use crate::metrics::ReadRounds;
 use crate::peers::address_updates::update_own_address;
 use crate::peers::cluster_id;
@@ -79,7 +80,7 @@ pub(super) fn prepare(
     let (pool, task_pool, mut storage_threads) = (Arc::new(pool), Arc::new(task_pool), vec![thread, task_thread]);
     let store = match &shared.directories {
         Some(directories) => {
-            let lsm = MemoryPlan::current().store_options(shared.shards);
+            let lsm = MemoryPlan::current().store_options(1);
             let lsm = LsmOptions { open_files: store_cache, reserve_bytes: config.min_free_disk, ..lsm };
             open_store(shared.identity.engine, &directories.store(), lsm)?
         }
@@ -92,7 +93,8 @@ pub(super) fn prepare(
         }
     };
     let views: Arc<[Arc<Published>]> = (0..shared.shards).map(|_| Arc::default()).collect();
-    for (shard, mailbox) in (0..shared.shards).map(ShardId).zip(mailboxes) {
+    let all_budgets = ShardBudgets::of_all(config, shared.shards, shared.identity.groups);
+    for ((shard, mailbox), budgets) in (0..shared.shards).map(ShardId).zip(mailboxes).zip(all_budgets) {
         let core_config = core_config(config, shared, shard);
         let log_config = core_config.log_config();
         let worker = &shared.shipped.workers[shard.0 as usize];
@@ -102,19 +104,22 @@ pub(super) fn prepare(
             published: Arc::clone(&views[shard.0 as usize]),
             metrics: Arc::clone(&shared.metrics[shard.0 as usize]),
             positions: positions.clone(),
-            scan_view_bytes: MemoryPlan::current().scan_view_bytes(shared.shards),
+            budget_for_changes: budgets.changes,
+            budget_for_views: budgets.scan_views,
         };
         let (mut shard, storage, thread) = match &store {
-            AnyStore::Lsm(store) => start_storage(core_config, &log, store.handle(), around)?,
+            AnyStore::Lsm(store) => {
+                start_storage(core_config, &log, store.handle_within(budgets.write_buffers), around)?
+            }
             AnyStore::Btree(store) => start_storage(core_config, &log, store.clone(), around)?,
             AnyStore::Memory => start_storage(core_config, &log, MemoryStore::new(), around)
                 .map_err(|error| memory_only(error, &shared.identity))?,
         };
         worker.get_or_init(|| storage.worker());
         shard.set_absent_founders(shared.absent_founders());
-        let backlog_bytes = MemoryPlan::current().backlog_bytes(shared.shards);
+        shard.share_catch_up_memory(budgets.catch_up);
         // A leader has room for the write queues of all voters, so that their clients wait, and are not refused.
-        shard.limit_backlog(backlog_bytes, backlog_bytes.max(UNAPPLIED_BYTES_MAX));
+        shard.limit_backlog(budgets.backlog, UNAPPLIED_BYTES_MAX);
         storage_threads.push(thread);
         shards.push(ReadyShard {
             task_pool: Arc::clone(&task_pool),
@@ -138,8 +143,7 @@ pub(super) fn prepare(
 
 fn core_config(config: &Config, shared: &Shared, shard: ShardId) -> drey_core::Config {
     let memory = MemoryPlan::current();
-    let catch_up_bytes = config.log.catch_up_bytes_max.min(memory.catch_up_bytes());
-    let change_bytes = config.watch_memory.min(memory.change_bytes());
+    let shards_with_groups = shared.shards.min(shared.identity.groups + 1);
     drey_core::Config {
         node: NodeId(shared.identity.node),
         cluster: shared.identity.cluster(),
@@ -152,13 +156,15 @@ fn core_config(config: &Config, shared: &Shared, shard: ShardId) -> drey_core::C
         founders: if shared.identity.joined { Vec::new() } else { shared.identity.first_members() },
         timing: config.timing,
         log: LogLimits {
-            catch_up_bytes_max: catch_up_bytes / u64::from(shared.shards),
-            segments_kept: config.log.segments_kept.min(memory.log_segments(shared.shards, config.log.segment_bytes)),
+            segments_kept: config
+                .log
+                .segments_kept
+                .min(memory.log_segments(shards_with_groups, config.log.segment_bytes)),
             ..config.log
         },
         transfer: TransferLimits { bytes_per_second: config.snapshot_rate, ..TransferLimits::default() },
         scrub: config.scrub,
-        changes_bytes_max: (change_bytes / u64::from(shared.shards)) as usize,
+        changes_bytes_max: config.watch_memory as usize,
     }
 }
 
@@ -228,6 +234,8 @@ pub(super) fn run(
             };
             effects.link(&handle.node.shared.roster.members());
             if shard.0 == 0 {
+                let looking = Rc::clone(&handle);
+                runtime::spawn_boxed(async move { crate::peers::successors::look_for_successors(&looking).await });
                 let handle = Rc::clone(&handle);
                 runtime::spawn_boxed(async move {
                     cluster_id::agree(&handle).await;

@@ -69,8 +69,8 @@ pub(crate) struct Shared {
     pub linked_processes: Arc<LinkedProcesses>,
     /// Whether a request of a client was accepted since this start.
     pub has_served: AtomicBool,
-    /// Whether the last measurement found less free disk space than the reserve.
-    pub is_below_disk_reserve: AtomicBool,
+    /// The last measurement of the store's indexes, and the level that the shards derive from it.
+    pub indexes: Mutex<(drey_core::internal::IndexMemory, drey_core::DiskSpaceLevel)>,
     /// The part of the memory budget for the indexes of the store.
     pub index_bytes_max: u64,
     /// The programs of the peers, as of their latest links.

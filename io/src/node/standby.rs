@@ -1,10 +1,7 @@
-//! A node as a standby member: its lag, its forced promotion, and the fence that such a promotion puts on the others.
+//! A node as a standby member: its lag, and the fence that a forced promotion puts on the others.
 
-use std::sync::{Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
-use drey_core::Error;
 use drey_core::internal::ReplicaReadiness;
 use drey_core::internal::regions::{Fence, FenceVerdict};
 use drey_core::system::Vote;
@@ -12,12 +9,9 @@ use drey_core::system::Vote;
 use super::handle::NodeHandle;
 use super::shared::{Shared, StopReason};
 use crate::files::identity::fence::{Fenced, remember_region};
-use crate::repair::quorum_loss;
 use crate::runtime;
 use crate::store::Engine;
 
-/// A node that is promoted stops after this time, in which the operator gets its reply.
-const STOP_AFTER: Duration = Duration::from_millis(200);
 /// A node has the list of members from its store within this time after its start, unless it has never had one.
 const MEMBERS_LOADED_WITHIN: Duration = Duration::from_secs(5);
 
@@ -69,35 +63,6 @@ impl Standby {
     }
 }
 
-/// Saves that a node continues as the only member of its cluster and fences all others, and stops it. Its next start
-/// carries that out. This waits for the disk.
-pub fn begin_forced_promotion(node: &NodeHandle) -> Result<(), Error> {
-    let Shared { directories, identity, .. } = &*node.shared;
-    let Some(directories) = directories.as_ref().filter(|_| identity.engine != Engine::Memory) else {
-        return Err(Error::Refused(format!("{} has its data only in memory, and would lose it", identity.name)));
-    };
-    if node.shared.ending.get().is_some() {
-        return Err(Error::NotReady("the node is stopping".to_owned()));
-    }
-    // Two operators can ask the same member at once.
-    static SAVING: Mutex<()> = Mutex::new(());
-    let _saving = SAVING.lock().unwrap_or_else(PoisonError::into_inner);
-    if quorum_loss::is_promotion_pending(&directories.data) {
-        return Ok(());
-    }
-    quorum_loss::begin_promotion(&directories.data, identity).map_err(|error| Error::Refused(error.to_string()))?;
-    tracing::warn!("an operator promotes this region by force: the node restarts as the only member");
-    let stopping = node.clone();
-    let stop = move || {
-        thread::sleep(STOP_AFTER);
-        stopping.begin_stop();
-    };
-    if thread::Builder::new().name("drey-promote".to_owned()).spawn(stop).is_err() {
-        node.begin_stop();
-    }
-    Ok(())
-}
-
 impl Shared {
     /// Stops the node for good if a fence concerns it. The member at `address` has sent it.
     pub(crate) fn hear_fence(&self, fence: &Fence, address: &str) {
@@ -111,7 +76,9 @@ impl Shared {
         // After a crash, the list in the store can be older than the node's region.
         let saved = self.directories.as_ref().and_then(|directories| remember_region(&directories.data, None).ok()?);
         let region = members.regions().of(own).or(saved.as_deref());
-        let has_quorum = self.readiness.now().is_ready() && !members.is_standby(own);
+        // A cluster that was itself promoted by force may have acknowledged writes before this start.
+        let is_rival = members.regions().forced.is_some() && members.regions().primary.as_ref() == Some(&fence.region);
+        let has_quorum = (is_rival || self.readiness.now().is_ready()) && !members.is_standby(own);
         let rejoins_after = match fence.verdict(self.identity.epoch, region, has_quorum) {
             FenceVerdict::GoOn => return,
             FenceVerdict::Stop => None,

@@ -8,8 +8,8 @@ use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use drey_core::limits::MEMBERS_MAX;
-use drey_core::log::RecoveredLog;
 use drey_core::log::SEGMENT_BYTES_DEFAULT;
+use drey_core::log::{RecoveredLog, Tail, TailKind};
 use drey_core::system::{Members, check_address};
 use drey_core::wire::format::FORMAT;
 
@@ -107,7 +107,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         process: identity::random_u64()?.max(1),
         linked_processes: Arc::default(),
         has_served: AtomicBool::new(false),
-        is_below_disk_reserve: AtomicBool::new(false),
+        indexes: Mutex::default(),
         index_bytes_max: MemoryPlan::current().index_bytes(),
         programs: Mutex::default(),
         need_earlier_epochs: AtomicU32::new(shards),
@@ -242,6 +242,20 @@ fn check_listen(
 /// Reads all segments of the log, and ends each unfinished chain after its synced part.
 fn recover_log(directory: &LogDirectory, identity: &Identity) -> Result<RecoveredLog, StartError> {
     let log = log_reader::scan(identity, &log_reader::segments(directory.path())?)?;
+    for Tail { segment, offset, kind } in &log.tails {
+        match kind {
+            TailKind::Corrected => {
+                tracing::warn!(%segment, offset, "corrected a wrong byte in the log's last batch: check the disk");
+            }
+            TailKind::Cut => tracing::warn!(%segment, offset,
+                "cut an incomplete batch from the end of the log. After a power cut, it was not acknowledged. Otherwise \
+                 check the disk"),
+        }
+    }
+    for (group, state) in log.groups.iter().filter(|(_, state)| state.hard_state.lost.is_some()) {
+        let index = state.hard_state.lost.map(|(index, _)| index.0);
+        tracing::warn!(group = group.0, index, "{}", crate::shard::effects::LOST_ENTRIES);
+    }
     for seal in &log.seals {
         directory.seal(&seal.segment.to_string(), seal.offset, &seal.bytes)?;
     }

@@ -284,7 +284,7 @@ pub(crate) async fn exchange_handshakes(handle: &ShardHandle, peer: &Member) -> 
 
 /// Connects with TLS if this node has credentials. If the peer does not use TLS, and this is
 /// allowed, connects without it.
-async fn open(
+pub(super) async fn open(
     shared: &Shared,
     address: &str,
     connect_plain: impl AsyncFn() -> Result<TcpStream, LinkError>,

@@ -14,3 +14,4 @@ mod key_proof;
 pub(crate) mod link;
 pub(crate) mod own_address;
 pub(crate) mod relay;
+pub(crate) mod successors;

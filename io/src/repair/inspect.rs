@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
 use drey_core::limits::VOTERS_MAX;
-use drey_core::log::{DumpLine, RecoveredLog, SegmentId, dump};
+use drey_core::log::{DumpLine, RecoveredLog, SegmentId, Tail, TailKind, dump};
 use drey_core::store::{MemoryStore, StoreError};
 use drey_core::{NodeId, ShardId, Tick, start_shard};
 
@@ -121,7 +121,13 @@ impl NodeFiles {
             0 => String::new(),
             count => format!("; the next start will end {count} unfinished chains"),
         };
-        let found = format!("{} segments, {} groups, {entries} entries{unfinished}", segments.len(), log.groups.len());
+        let tail = |Tail { segment, offset, kind }: &Tail| match kind {
+            TailKind::Corrected => format!("; it will correct a wrong byte near byte {offset} of {segment}"),
+            TailKind::Cut => format!("; it will cut an incomplete batch at byte {offset} of {segment}"),
+        };
+        let tails: String = log.tails.iter().map(tail).collect();
+        let found =
+            format!("{} segments, {} groups, {entries} entries{unfinished}{tails}", segments.len(), log.groups.len());
         Ok((found, log))
     }
 

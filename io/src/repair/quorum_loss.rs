@@ -78,8 +78,8 @@ pub fn begin(files: &NodeFiles) -> Result<(), StartError> {
 }
 
 /// Saves the decision that a running node is promoted by force. No start cancels it.
-pub(crate) fn begin_promotion(data_dir: &Path, identity: &Identity) -> Result<(), StartError> {
-    let plan = RecoveryPlan { epoch: next_epoch(identity), begun: true, done: false, fences: true };
+pub(crate) fn begin_promotion(data_dir: &Path, epoch: u64) -> Result<(), StartError> {
+    let plan = RecoveryPlan { epoch, begun: true, done: false, fences: true };
     Ok(json_file::save(&data_dir.join(FILE), &plan)?)
 }
 

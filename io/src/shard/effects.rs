@@ -35,6 +35,10 @@ const PREPARE_RETRY: Duration = Duration::from_millis(500);
 
 const SUBMIT_TIMEOUT_MS: u64 = 2_000;
 
+/// What the log of a node says about a replica that lacks acknowledged entries.
+pub(crate) const LOST_ENTRIES: &str = "acknowledged log entries are missing: the disk was rolled back. The node votes \
+    only for members that have them, until it has copied them. If all those are lost, use `drey start --recover`";
+
 /// Performs one shard's outputs.
 pub(crate) struct ShardEffects {
     pub handle: Rc<ShardHandle>,
@@ -283,13 +287,7 @@ impl ShardEffects {
                 self.handle.arrived.notify();
             }
             Event::RolledBack(group, leader, index) => {
-                tracing::error!(
-                    shard,
-                    group = group.0,
-                    leader = leader.0,
-                    index = index.0,
-                    "acknowledged log entries are missing: the disk was rolled back. Copying them from the leader"
-                );
+                tracing::error!(shard, group = group.0, leader = leader.0, index = index.0, "{LOST_ENTRIES}");
             }
             Event::Diverged { group, leader, common, committed } => {
                 tracing::error!(

@@ -43,7 +43,7 @@ fn places(list_bytes: usize) -> usize {
     if list_bytes < PLACE_BYTES_MIN {
         return 1;
     }
-    1 + list_bytes / PLACE_BYTES_MIN.max(MemoryPlan::current().backlog_bytes(1) / REQUESTS_PENDING_MAX)
+    1 + list_bytes / PLACE_BYTES_MIN.max(MemoryPlan::current().backlog_bytes() / REQUESTS_PENDING_MAX)
 }
 
 impl Admitted {

@@ -11,6 +11,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use drey_core::GroupId;
+use drey_core::internal::Budget;
 use drey_core::internal::shipping::Base;
 use drey_core::internal::{Pause, StorageDone, StorageJob, StorageRequest, StorageSchedule};
 use drey_core::recovery::lost_store::Positions;
@@ -60,7 +61,9 @@ pub(crate) struct Surroundings {
     pub metrics: Arc<ExecutorMetrics>,
     pub positions: Option<Arc<PositionsFile>>,
     /// The memory that the views of its scans may keep.
-    pub scan_view_bytes: usize,
+    pub budget_for_views: Budget,
+    /// The memory for the recent changes that watchers read.
+    pub budget_for_changes: Budget,
 }
 
 /// Starts the thread. When its [`StorageJobs`] are dropped, the thread syncs the store and ends.
@@ -70,7 +73,8 @@ pub(crate) fn start<S: Store<View: Sync>>(
     node: Surroundings,
 ) -> std::io::Result<(StorageJobs, JoinHandle<()>)> {
     let worker = worker.with_lock_for_large_entries(Arc::clone(&LARGE_ENTRIES));
-    let reader = worker.new_reader().with_pinned_bytes_max(node.scan_view_bytes);
+    let worker = worker.with_changes_budget(node.budget_for_changes.clone());
+    let reader = worker.new_reader().with_budget_for_views(node.budget_for_views.clone());
     let reads = Reads::new(reader, Arc::clone(&node.pool), node.mailbox.clone());
     let copies = Copies::new(Arc::clone(&node.pool));
     let storage = Arc::new(Storage { worker: Mutex::new(worker), prefetch_until_ms: AtomicU64::default(), node });

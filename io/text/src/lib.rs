@@ -1,12 +1,9 @@
-//! Reads text as people save it, and returns it in UTF-8 without a byte order mark. All files that
-//! users write go through here: settings, secrets, tokens, certificates, transactions and imports.
-//!
-//! [`Decoder`] converts a stream, and [`detect`] recognizes its encoding.
+//! Reads text in UTF-8, or in the encoding that its byte order mark names. All files that users
+//! write go through here: settings, secrets, tokens, certificates, transactions and imports.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod decoder;
-mod detect;
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};
@@ -29,15 +26,22 @@ pub fn read_bytes(input: impl Read, bytes_max: usize) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Converts the content of a file to text.
+/// Converts the content of a file to text. UTF-16 without its mark is refused for its zero bytes.
 pub fn decode(bytes: &[u8]) -> io::Result<String> {
-    let invalid = |why: String| io::Error::new(ErrorKind::InvalidData, why);
     let mut text = Vec::new();
-    if let Err(error) = Decoder::new(bytes, None).read_to_end(&mut text) {
-        let line = text.split(|byte| *byte == b'\n').count();
-        return Err(invalid(format!("line {line}: {error}; save the file as UTF-8")));
-    }
-    String::from_utf8(text).map_err(|_| invalid("it is not text".to_owned()))
+    let outcome = Decoder::new(bytes, None).read_to_end(&mut text);
+    let (valid, error) = match (text.iter().position(|byte| *byte == 0), outcome) {
+        (None, Ok(_)) => return String::from_utf8(text).map_err(io::Error::other),
+        (None, Err(error)) => (text.len(), error.to_string()),
+        (Some(zero), _) => (zero, "it has a zero byte".to_owned()),
+    };
+    let line = text[..valid].split(|byte| *byte == b'\n').count();
+    Err(io::Error::new(ErrorKind::InvalidData, format!("line {line}: {error}; save the file as UTF-8")))
+}
+
+/// Converts the content of a file in which only the ASCII matters. Invalid bytes are replaced.
+pub fn decode_lossy(bytes: &[u8]) -> String {
+    encoding_rs::UTF_8.decode(bytes).0.into_owned()
 }
 
 #[cfg(test)]
@@ -45,16 +49,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn usual_encodings_give_the_same_text() {
+    fn a_byte_order_mark_gives_the_same_text_as_plain_utf_8() {
         for filler in [0, 32_763, 65_532, 200_000] {
             let text = format!("{}café, naïve señor: 5 €, “Größe”\r\n", "x".repeat(filler));
             let marked = format!("\u{feff}{text}");
-            let mut files = vec![encoding_rs::WINDOWS_1252.encode(&text).0.into_owned()];
-            for text in [&text, &marked] {
-                files.push(text.clone().into_bytes());
-                files.push(text.encode_utf16().flat_map(u16::to_le_bytes).collect());
-                files.push(text.encode_utf16().flat_map(u16::to_be_bytes).collect());
-            }
+            let files = [
+                text.clone().into_bytes(),
+                marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+                marked.into_bytes(),
+            ];
             for (number, file) in files.iter().enumerate() {
                 assert!(decode(file).unwrap() == text, "file {number} after {filler} bytes");
             }
@@ -62,27 +66,15 @@ mod tests {
     }
 
     #[test]
-    fn single_western_words_are_windows_1252() {
-        for word in
-            "café naïve Ñandú São Ærø Zürich £5 20°C ½ m² œuvre it’s à Þór € €€ •••• µs Š ÄÖÜ äöüß « crème".split(' ')
-        {
-            let line = format!("a,{word}\r\n");
-            assert_eq!(decode(&encoding_rs::WINDOWS_1252.encode(&line).0).expect(word), line);
-        }
-    }
-
-    #[test]
-    fn other_encodings_are_not_guessed() {
+    fn other_encodings_are_refused_with_their_line() {
         let late = ["é\n", &"x".repeat(200_000)].concat();
         let files = [
+            encoding_rs::WINDOWS_1252.encode("a\ncafé").0.into_owned(),
             encoding_rs::WINDOWS_1251.encode("a\nМосква и Новгород").0.into_owned(),
-            encoding_rs::WINDOWS_1250.encode("a\nzażółć gęślą jaźń").0.into_owned(),
             encoding_rs::SHIFT_JIS.encode("a\n東京タワーです").0.into_owned(),
-            encoding_rs::MACINTOSH.encode("a\ncafé").0.into_owned(),
-            b"caf\xc3\xa9\ncaf\xe9\n".to_vec(),
             [late.as_bytes(), b"caf\xe9\n"].concat(),
-            [b"caf\xe9", &late.as_bytes()[2..], " café\n".as_bytes()].concat(),
             b"\xff\xfea\0\n\0b".to_vec(),
+            b"\n\0a\0".to_vec(),
         ];
         for (number, file) in files.iter().enumerate() {
             assert!(decode(file).is_err_and(|error| error.to_string().starts_with("line 2: ")), "file {number}");

@@ -46,8 +46,7 @@ pub(crate) fn read_file(path: &Path) -> Result<Vec<u8>, TlsError> {
     }
     // The text between the sections may have any encoding. Pasted lines are often indented, and
     // joined files have their byte order marks, and may lack a line break between them.
-    let text = drey_text::decode(&bytes).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
-    let text = text.replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN");
+    let text = drey_text::decode_lossy(&bytes).replace('\u{feff}', "").replace("----------BEGIN", "-----\n-----BEGIN");
     Ok(text.split(['\r', '\n']).flat_map(|line| [line.trim(), "\n"]).collect::<String>().into_bytes())
 }
 

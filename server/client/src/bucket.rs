@@ -269,8 +269,8 @@ impl Bucket {
     }
 
     /// Streams entries in key order, in chunks. They come from one consistent view of the bucket.
-    /// If that view is lost, the scan continues in a newer one, unless [`Scan::consistent`] forbids
-    /// it. The client's time limit applies to the first chunk and to the wait between two chunks,
+    /// If that state is lost, the scan fails, unless [`Scan::consistent`] lets it continue in a newer
+    /// one. The client's time limit applies to the first chunk and to the wait between two chunks,
     /// not to the whole scan.
     ///
     /// # Errors

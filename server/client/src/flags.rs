@@ -23,8 +23,14 @@ impl Bucket {
     }
 
     #[doc(hidden)]
-    pub async fn scan_flags(&self, start: Bytes, end: Option<Bytes>) -> Result<ScanFlagsResponse, Error> {
-        let request = ScanFlagsRequest { bucket: self.name().to_owned(), start, end };
-        self.client.call(Kind::Read, Some(self.name()), request).await
+    pub async fn scan_flags(
+        &self,
+        start: Bytes,
+        end: Option<Bytes>,
+        at_version: Option<u64>,
+    ) -> Result<ScanFlagsResponse, Error> {
+        let request = ScanFlagsRequest { bucket: self.name().to_owned(), start, end, at_version };
+        let page = self.client.call(Kind::Read, Some(self.name()), request).await?;
+        if page.at_version == at_version { Ok(page) } else { Err(crate::history::too_old()) }
     }
 }

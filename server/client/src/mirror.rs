@@ -212,7 +212,7 @@ impl Snapshot {
 /// Reads the range, and begins to watch it from then on.
 async fn load(bucket: &Bucket, range: &KeyRange) -> Result<(Snapshot, WatchStream), Error> {
     let mut snapshot = Snapshot { version: 0, changed: 0, entries: OrdMap::new() };
-    let mut scan = bucket.scan(Scan::range(range.clone()).consistent(true)).await?;
+    let mut scan = bucket.scan(Scan::range(range.clone())).await?;
     while let Some(chunk) = scan.next_chunk().await? {
         (snapshot.version, snapshot.changed) = (chunk.version, chunk.version);
         chunk.entries.iter().for_each(|entry| snapshot.insert(entry));

@@ -169,7 +169,8 @@ impl Txn {
 #[derive(Debug, Clone, Default)]
 pub struct Scan {
     pub(crate) request: ScanRequest,
-    pub(crate) consistent: bool,
+    /// Whether the entries may come from several snapshots.
+    pub(crate) may_mix: bool,
 }
 
 impl Scan {
@@ -245,11 +246,12 @@ impl Scan {
         self
     }
 
-    /// Sets whether all entries must come from one snapshot. Such a scan fails if it is not read
-    /// for half a minute, or if its node fails. Other scans then continue from a newer snapshot.
+    /// Sets whether all entries must come from one snapshot, which is the default. A node drops a
+    /// snapshot when it stops, or when the scan is not read for half a minute. If the bucket has changed
+    /// by then and has no history, the scan fails. With `false`, it continues in a newer snapshot.
     #[must_use]
     pub fn consistent(mut self, consistent: bool) -> Scan {
-        self.consistent = consistent;
+        self.may_mix = !consistent;
         self
     }
 

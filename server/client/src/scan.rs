@@ -2,8 +2,8 @@
 //!
 //! All chunks of a scan come from one consistent view of the bucket, which exists only on the node
 //! that sends them. The node closes a view that is not read for half a minute, and loses all views
-//! when it stops. The scan then continues after the last received key in a new view, unless the
-//! caller requires a single one. The scan of a bucket with history continues at the same version.
+//! when it stops. The scan then continues after the last received key in a new view of the same
+//! version: a bucket with history keeps that, and any other has it until its next write.
 
 use crate::bucket::kind_of;
 use crate::history::too_old;
@@ -22,11 +22,13 @@ pub struct ScanStream {
     client: Client,
     /// The request for the remaining entries.
     remaining: ScanRequest,
+    /// The whole scan, until a chunk of it is delivered.
+    untouched: Option<Scan>,
     /// Whether all requested entries have arrived.
     reached_limit: bool,
     /// The version at which any node can continue the scan.
     resumable_at: Option<u64>,
-    consistent: bool,
+    may_mix: bool,
     /// The lowest version of the views so far.
     version: u64,
     first: Option<ScanChunk>,
@@ -38,17 +40,17 @@ pub struct ScanStream {
 
 impl ScanStream {
     pub(crate) async fn open(client: &Client, bucket: &str, scan: Scan) -> Result<ScanStream, Error> {
-        let remaining = ScanRequest { bucket: bucket.to_owned(), ..scan.request };
+        let remaining = ScanRequest { bucket: bucket.to_owned(), ..scan.request.clone() };
         let (first, rest) = open_view(client, &remaining).await?;
         let client = client.clone();
-        let consistent = scan.consistent;
         let version = first.as_ref().map_or(0, |chunk| chunk.version);
         Ok(ScanStream {
             client,
             remaining,
             reached_limit: false,
             resumable_at: None,
-            consistent,
+            may_mix: scan.may_mix,
+            untouched: Some(scan),
             version,
             first,
             rest,
@@ -62,10 +64,10 @@ impl ScanStream {
     ///
     /// # Errors
     /// No entry arrived within the client's time limit ([`Code::DeadlineExceeded`]), or the scan
-    /// cannot continue, for example because the bucket was dropped. A scan with
-    /// [`Scan::consistent`] also fails if it was not read for too long ([`Code::Compacted`]), or if
-    /// the connection broke ([`Code::Unavailable`]).
+    /// cannot continue, for example because the bucket was dropped. It fails with [`Code::Compacted`]
+    /// if its snapshot is lost: see [`Scan::consistent`].
     pub async fn next_chunk(&mut self) -> Result<Option<ScanChunk>, Error> {
+        self.untouched = None;
         loop {
             match self.next_in_view().await {
                 Ok(Some(chunk)) if self.remaining.glob.is_some() && chunk.count.is_none() => {
@@ -90,14 +92,20 @@ impl ScanStream {
     }
 
     async fn resume(&self) -> Result<(Option<ScanChunk>, Streaming<ScanChunk>), Error> {
-        let Some(version) = self.resumable_at else { return open_view(&self.client, &self.remaining).await };
-        match open_view(&self.client, &ScanRequest { at_version: Some(version), ..self.remaining.clone() }).await {
-            // The history no longer has that version.
-            Err(error) if matches!(error.code, Code::Compacted | Code::Refused) && !self.consistent => {
-                open_view(&self.client, &self.remaining).await
+        if let Some(version) = self.resumable_at {
+            match open_view(&self.client, &ScanRequest { at_version: Some(version), ..self.remaining.clone() }).await {
+                // The history no longer has that version, or the caller may not read the past.
+                Err(error) if matches!(error.code, Code::Compacted | Code::Refused | Code::PermissionDenied) => {}
+                opened => return opened,
             }
-            opened => opened,
         }
+        let (first, rest) = open_view(&self.client, &self.remaining).await?;
+        if !self.may_mix && first.as_ref().is_none_or(|chunk| chunk.version != self.version) {
+            let why =
+                "its snapshot is gone, because the reader paused or the node stopped, and the bucket may have changed";
+            return Err(Error::new(Code::Compacted, why));
+        }
+        Ok((first, rest))
     }
 
     async fn next_in_view(&mut self) -> Result<Option<ScanChunk>, Error> {
@@ -112,7 +120,7 @@ impl ScanStream {
     }
 
     /// Reads all remaining entries into memory. If the bucket may be large, set a limit for the
-    /// scan.
+    /// scan. Unless a chunk was taken before, a scan that loses its snapshot begins again.
     ///
     /// # Errors
     /// As [`ScanStream::next_chunk`].
@@ -135,18 +143,33 @@ impl ScanStream {
     ///
     /// # Errors
     /// As [`ScanStream::next_chunk`].
-    pub async fn collect_with_version(mut self) -> Result<(Vec<Entry>, u64), Error> {
-        let mut entries = Vec::new();
-        while let Some(chunk) = self.next_chunk().await? {
-            entries.extend(chunk.entries);
+    pub async fn collect_with_version(self) -> Result<(Vec<Entry>, u64), Error> {
+        self.fold(|entries: &mut Vec<Entry>, chunk| entries.extend(chunk.entries)).await
+    }
+
+    /// Sums up the remaining chunks, and returns their version, too.
+    async fn fold<T: Default>(mut self, add: impl Fn(&mut T, ScanChunk)) -> Result<(T, u64), Error> {
+        let whole = self.untouched.take();
+        let mut sum = T::default();
+        let mut beginnings = 1;
+        loop {
+            match (self.next_chunk().await, &whole) {
+                (Ok(Some(chunk)), _) => add(&mut sum, chunk),
+                (Ok(None), _) => return Ok((sum, self.version)),
+                (Err(error), Some(scan)) if error.code == Code::Compacted && beginnings < LOST_VIEWS_MAX => {
+                    self = ScanStream::open(&self.client, &self.remaining.bucket, scan.clone()).await?;
+                    sum = T::default();
+                    beginnings += 1;
+                }
+                (Err(error), _) => return Err(error),
+            }
         }
-        Ok((entries, self.version))
     }
 
     /// Returns the version up to which the chunks so far show all writes, even if they have no
     /// entries. A watch from the next version misses no change.
     ///
-    /// If the scan has continued in another view, this is the lowest version of its views, so the
+    /// If the scan has continued in a newer view, this is the lowest version of its views, so the
     /// watch can repeat changes that some entries already show. A local scan can continue in an
     /// older view, so ask after its last chunk.
     pub fn version(&self) -> u64 {
@@ -188,7 +211,7 @@ impl ScanStream {
                 | Code::NoLeader
                 | Code::Overloaded
         );
-        view_is_gone && (!self.consistent || self.resumable_at.is_some()) && self.lost_views < LOST_VIEWS_MAX
+        view_is_gone && self.lost_views < LOST_VIEWS_MAX
     }
 
     fn with_position(&self, error: Error) -> Error {
@@ -208,12 +231,10 @@ impl Bucket {
     /// As [`Bucket::count`].
     pub async fn count_with_version(&self, mut scan: Scan) -> Result<(u64, u64), Error> {
         scan.request.count_only = true;
-        let mut chunks = self.scan(scan).await?;
-        let mut count = 0_u64;
-        while let Some(chunk) = chunks.next_chunk().await? {
-            count = count.saturating_add(chunk.count.unwrap_or(chunk.entries.len() as u64));
-        }
-        Ok((count, chunks.version()))
+        let add = |count: &mut u64, chunk: ScanChunk| {
+            *count = count.saturating_add(chunk.count.unwrap_or(chunk.entries.len() as u64));
+        };
+        self.scan(scan).await?.fold(add).await
     }
 }
 

@@ -12,7 +12,7 @@ use drey_etcd_api::{
     HeaderResponse, Member, MemberListResponse, MoveLeaderRequest, RevisionRequest, StatusResponse, VersionResponse,
 };
 use drey_io::{NodeStatus, runtime};
-use drey_service::internal::probes::{NO_SPACE, lacks_space};
+use drey_service::internal::probes::{NO_SPACE, lacks_space, means_no_space};
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
 use drey_service::{Backend, status};
@@ -85,8 +85,8 @@ pub(crate) async fn status(keyspace: Keyspace<'_>, _: EmptyRequest) -> Served<St
     })
 }
 
-/// A member has the alarm `NOSPACE` while its disk is below the reserve. The alarm ends by itself, so there is
-/// nothing to disarm.
+/// A member has the alarm `NOSPACE` while it has no space for new data, or leads a keyspace without any. The alarm ends
+/// by itself, so there is nothing to disarm.
 pub(crate) async fn alarm(keyspace: Keyspace<'_>, request: AlarmRequest) -> Served<AlarmResponse> {
     let alarms = match request.action() {
         AlarmAction::Activate => return Err(Failure::new(Code::Unimplemented, "drey raises its alarms by itself")),
@@ -95,7 +95,7 @@ pub(crate) async fn alarm(keyspace: Keyspace<'_>, request: AlarmRequest) -> Serv
             let own = status::of_member(keyspace.call, Default::default()).await?;
             let others = status::of_others(keyspace.call, &own).await;
             let full = std::iter::once(own).chain(others).filter(|member| {
-                member.disk_space.as_ref().is_some_and(|space| space.free_bytes < space.reserve_bytes)
+                member.findings.iter().any(|finding| means_no_space(finding, Some(keyspace.name.as_str())))
             });
             full.map(|member| AlarmMember { member_id: member.node, alarm: AlarmType::Nospace.into() }).collect()
         }

@@ -77,7 +77,7 @@ pub(crate) async fn claim_promotion(
     call: &Call,
     request: ClaimPromotionRequest,
 ) -> Result<ClaimPromotionResponse, Error> {
-    drey_service::internal::regions::claim(call, &request.member).map(|()| ClaimPromotionResponse {})
+    drey_service::internal::regions::claim(call, request).await
 }
 
 /// `Cluster.ReloadConfig`.

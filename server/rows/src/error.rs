@@ -8,6 +8,9 @@ use drey_text::EncodingError;
 /// The most characters of a file's text in a message.
 const QUOTED_CHARS_MAX: usize = 60;
 
+pub(crate) const NAME_ENCODING: &str =
+    "--encoding NAME, such as windows-1252 or utf-16; --encoding bytes stores all bytes as they are";
+
 /// An error in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -33,15 +36,7 @@ impl Error {
         let Some(cause) = error.get_ref().and_then(|cause| cause.downcast_ref::<EncodingError>()) else {
             return Error::new(None, error.to_string());
         };
-        Error::new(Some(line), cause.to_string()).advise(match cause {
-            EncodingError::Unknown(guess) => {
-                format!("--encoding NAME, such as {guess}, windows-1252 or windows-1250; `bytes` converts nothing")
-            }
-            EncodingError::Invalid(_) => {
-                "--encoding NAME, such as windows-1252; --encoding bytes stores all bytes as they are".to_owned()
-            }
-            _ => "save the file as UTF-8".to_owned(),
-        })
+        Error::new(Some(line), cause.to_string()).advise(NAME_ENCODING)
     }
 }
 

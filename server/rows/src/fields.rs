@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::Deserialize;
 
-use crate::Options;
 use crate::error::quoted;
+use crate::{Notes, Options};
 
 pub(crate) const NAME_COLUMNS: &str = "--key-column NAME --value-column NAME";
 
@@ -42,6 +42,24 @@ impl Role {
     }
 }
 
+/// Returns whether a column or a field that is not imported seems to say when its key expires.
+pub(crate) fn is_expiry(name: &str) -> bool {
+    let name: String = letters(name).collect();
+    ["ttl", "pttl", "timetolive", "expir", "pexpir"].iter().any(|start| name.starts_with(start))
+}
+
+/// Notes that a row loses its expiry, unless the cell or the field is empty.
+pub(crate) fn lose_expiry(name: &str, text: &[u8], notes: &mut Notes) {
+    if !is_missing(text.trim_ascii()) {
+        notes.lose(&format!("rows whose {} is ignored, because only `ttl_ms` makes a key expire", quoted(name)), 1);
+    }
+}
+
+/// Returns whether this is how JSON or a database writes that there is no value.
+fn is_missing(text: &[u8]) -> bool {
+    [&b""[..], b"null", b"\\N"].iter().any(|none| text.eq_ignore_ascii_case(none))
+}
+
 /// Compares names, except for their letter case and the signs between their words.
 pub(crate) fn is_same(one: &str, other: &str) -> bool {
     one == other || letters(one).eq(letters(other))
@@ -55,15 +73,15 @@ fn letters(name: &str) -> impl Iterator<Item = char> {
 /// Returns the cause and the advice for a column with the role [`Role::OtherTtl`].
 pub(crate) fn other_ttl(name: &str) -> (String, &'static str) {
     let why = format!("{} seems to be a time to live: did you mean `ttl_ms`, in milliseconds?", quoted(name));
-    (why, "--key-column key --value-column value, to import the rows without it")
+    (why, "--key-column key --value-column value --accept-losses, to import the rows without it")
 }
 
-/// Parses a time to live. Spreadsheets and data frames add `.0` to whole numbers, and have words for
-/// a missing one. `60.000` and `60,000` have two meanings, so they are refused.
+/// Parses a time to live. Spreadsheets and data frames add `.0` to whole numbers.
+/// `60.000` and `60,000` have two meanings, so they are refused.
 pub(crate) fn ttl_ms(text: &[u8]) -> Result<Option<u64>, String> {
     let text = String::from_utf8_lossy(text);
     let text = text.trim();
-    if ["", "null", "\\N", "NA", "N/A", "NaN", "None"].iter().any(|none| text.eq_ignore_ascii_case(none)) {
+    if is_missing(text.as_bytes()) {
         return Ok(None);
     }
     let whole = [".0", ".00", ",0", ",00"].iter().find_map(|zeros| text.strip_suffix(zeros)).unwrap_or(text);
@@ -75,7 +93,7 @@ pub(crate) fn ttl_ms(text: &[u8]) -> Result<Option<u64>, String> {
     };
     let with_exponent = || {
         let number = text.replace(',', ".").parse::<f64>().ok()?;
-        (text.contains(['e', 'E']) && number.fract() == 0.0).then_some(number as u64)
+        (text.contains(['e', 'E']) && number >= 0.0 && number.fract() == 0.0).then_some(number as u64)
     };
     let invalid = || format!("ttl_ms must be empty or a number of milliseconds in plain digits, not {}", quoted(text));
     whole.parse().ok().or_else(grouped).or_else(with_exponent).map(Some).ok_or_else(invalid)

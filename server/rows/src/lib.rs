@@ -87,6 +87,8 @@ pub struct Options {
     /// The caller takes the flags of Consul's rows.
     #[doc(hidden)]
     pub keeps_flags: bool,
+    /// The rows go to Consul's clients, so a file may be Consul's although it has no flags.
+    pub is_for_consul: bool,
 }
 
 /// Finds the rows of one format.
@@ -122,6 +124,10 @@ impl<'a> Rows<'a> {
         let (input, is_gzip) = container::open(Box::new(input))?;
         let (mut text, mut notes) = (Text::new(input, options.encoding), Notes::default());
         let head = text.peek()?.to_vec();
+        // ASCII in UTF-16 or UTF-32 is valid UTF-8, with zero bytes between its characters.
+        if options.encoding.is_none() && head.iter().take(2).any(|byte| *byte == 0) {
+            return Err(Error::new(Some(1), "the text here has a zero byte").advise(error::NAME_ENCODING));
+        }
         let parser: Result<Box<dyn Parser>, Error> = match format_of(&head, options) {
             Format::Csv => table::Table::open(&head, &mut text, options, &mut notes).map(|it| Box::new(it) as _),
             Format::Env => Ok(Box::new(env::Env)),

@@ -16,7 +16,9 @@ fn read(file: impl AsRef<[u8]>, set: impl Fn(&mut Options)) -> Result<(String, S
         let ttl = row.ttl_ms.map(|ttl_ms| format!("@{ttl_ms}")).unwrap_or_default();
         texts.push(format!("{}={}{ttl}", text(&row.key), text(&row.value)));
     }
-    Ok((texts.join("|"), format!("{}; {}", rows.recognized(), rows.notes().lines().join("; "))))
+    let losses = rows.notes().losses().into_iter().map(|loss| format!("lost: {loss}"));
+    let said: Vec<_> = rows.notes().lines().into_iter().chain(losses).collect();
+    Ok((texts.join("|"), format!("{}; {}", rows.recognized(), said.join("; "))))
 }
 
 fn gzip(bytes: &[u8]) -> Vec<u8> {
@@ -30,7 +32,6 @@ fn as_saved(text: &str, line_ends: &[&str]) -> Vec<Vec<u8>> {
     let encodings = |text: String| {
         let marked = format!("\u{feff}{text}");
         [
-            text.chars().map(|c| u8::try_from(c).unwrap()).collect(),
             marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
             gzip(text.as_bytes()),
@@ -85,7 +86,7 @@ fn values_keep_their_bytes() {
         (b"key;value;ttl_ms\na;;8,64E+07\nb;;1.000.000\nc;;60 000", "a=@86400000|b=@1000000|c=@60000"),
         (b"key,value\nkey,value\n#a,b\n ,\n", "key=value|#a=b| ="),
         (b" Key , Value \na,b \nc,d\n", "a=b |c=d"),
-        (b"key,value\nraw,\xff\x00\n", "raw=\\xff\\x00"),
+        (b"key,value\nzero,a\x00\n", "zero=a\0"),
         (
             br#"{"key":7,"value":{"z": 1.10, "a": [12345678901234567890123, " \" "]}}"#,
             r#"7={"z":1.10,"a":[12345678901234567890123," \" "]}"#,
@@ -118,6 +119,10 @@ fn an_error_has_its_line_its_cause_and_what_settles_it() {
         ("key,value,Value\n", 1, "--value-column"),
         ("key,value,ttl\n", 1, "ttl_ms"),
         ("key;value;ttl_ms\na;b;60.000\n", 2, "plain digits"),
+        ("key,value,ttl_ms\na,b,NaN\n", 2, "plain digits"),
+        ("key,value,ttl_ms\na,b,5\nc,d,N/A\n", 3, "plain digits"),
+        ("key,value,ttl_ms\na,b,-1e3\n", 2, "plain digits"),
+        ("[{\"key\":\"a\",\"value\":\"Mg==\"},\n{\"key\":\"b\",\"flags\":0,\"value\":\"Mg==\"}]", 2, "--format consul"),
         ("key value\n", 1, "--delimiter"),
         ("{\"key\":\"a\",\"value\":\"\"}\n\n{\"kye\":\"b\"}\n", 3, "--key-column"),
         ("{\"id\":1}\n{\"id\":2}\n", 1, "--key-column"),
@@ -151,11 +156,51 @@ fn options_settle_ambiguous_files() {
     assert_eq!(read("key value\na b\n", |it| it.delimiter = Some(b' ')).unwrap().0, "a=b");
     assert_eq!(read(r#"{"key":"a","value":"b"}"#, |it| it.format = Some(Format::Object)).unwrap().0, "key=a|value=b");
     let mac = b"key,value\na,caf\x8e\n";
-    assert!(
-        read(mac, |_| {}).is_err_and(|error| error.line == Some(2) && error.advice.unwrap().contains("--encoding"))
-    );
+    let unmarked: Vec<u8> = "key,value\na,b\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for (file, line) in [(&mac[..], 2), (b"key,value\na,caf\xe9\n", 2), (b"key,value\na,\xff\0", 2), (&unmarked, 1)] {
+        let error = read(file, |_| {}).unwrap_err();
+        assert!(error.line == Some(line) && error.advice.unwrap().contains("--encoding"), "{}", file.escape_ascii());
+    }
+    assert_eq!(read(unmarked, |it| it.encoding = Encoding::named("utf-16")).unwrap().0, "a=b");
     assert_eq!(read(mac, |it| it.encoding = Encoding::named("macintosh")).unwrap().0, "a=café");
     assert_eq!(read(mac, |it| it.encoding = Encoding::named("bytes")).unwrap().0, "a=caf\\x8e");
+}
+
+#[test]
+fn rows_without_flags_are_not_stored_for_consul_before_their_format_is_named() {
+    let file = r#"[{"key":"folder/","value":""},{"key":"color","value":"Ymx1ZQ=="}]"#;
+    let for_consul = |format| {
+        move |options: &mut Options| {
+            options.is_for_consul = true;
+            options.format = format;
+        }
+    };
+    assert!(read(file, for_consul(None)).unwrap_err().advice.unwrap().contains("--format consul"));
+    assert_eq!(read(file, for_consul(Some(Format::Consul))).unwrap().0, "folder/=|color=blue");
+    assert_eq!(read(file, for_consul(Some(Format::Rows))).unwrap().0, "folder/=|color=Ymx1ZQ==");
+    assert_eq!(read(r#"[{"key":"a","value":"no base64"}]"#, for_consul(None)).unwrap().0, "a=no base64");
+    assert!(read(file, |_| {}).unwrap().1.contains("--format consul"));
+}
+
+#[test]
+fn keys_expiries_and_flags_that_do_not_arrive_are_losses() {
+    let page = |more: &str| format!(r#"{{"entries":[{{"key":"a","value":"b"}}],"next":{more}}}"#);
+    let etcd = |lease| format!(r#"[{{"key":"YQ==","create_revision":1,"mod_revision":1,"lease":{lease}}}]"#);
+    for (file, is_loss) in [
+        ("key,value,Expires At\na,b,2030-01-01\n", true),
+        ("key,value,Expires At\na,b,\n", false),
+        ("key,value,ttl_ms,expires\na,b,5,2030-01-01\n", false),
+        (r#"[{"key":"a","value":"b","expiry":60}]"#, true),
+        (r#"[{"key":"a","value":"b","expiry":null,"note":1}]"#, false),
+        (r#"[{"key":"a","value":"","flags":7}]"#, true),
+        (r#"[{"Key":"a","Value":null,"Flags":0,"Session":"adf4238a"}]"#, true),
+        (&etcd(7), true),
+        (&etcd(0), false),
+        (&page("\"x\""), true),
+        (&(page("\"x\"") + &page("null")), false),
+    ] {
+        assert_eq!(read(file, |_| {}).expect(file).1.contains("lost: "), is_loss, "{file}");
+    }
 }
 
 #[test]

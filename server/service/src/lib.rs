@@ -102,7 +102,7 @@ pub mod internal {
     pub use crate::call::lists::{checked_list, reserved_list};
     pub use crate::collections::message_of_entry;
     pub use crate::element_edit::{ElementEdit, edit_element};
-    pub use crate::findings::{Examiner, FINDING_KINDS, findings_of_cluster};
+    pub use crate::findings::{Examiner, finding_kinds, findings_of_cluster};
     pub use crate::http_api::{Answer, HttpApi};
     pub use crate::json::facts::JsonFacts;
     pub use crate::keys::{counts, described, facts, kv, largest, scan, search, watch};

@@ -62,6 +62,12 @@ pub struct Program {
     /// Whether it is the first transaction of its connection after a pop.
     #[prost(bool, tag = "17")]
     pub follows_pop: bool,
+    /// Whether it only asks for the versions of the watched keys, and for the marks of those that do not exist.
+    #[prost(bool, tag = "18")]
+    pub begins_watch: bool,
+    /// Whether it consists of several transactions, which a bucket with history refuses.
+    #[prost(bool, tag = "19")]
+    pub is_merged: bool,
 }
 
 /// A step of an import, with commands of its source.
@@ -133,6 +139,9 @@ pub struct Watch {
     pub key: Bytes,
     #[prost(uint64, tag = "2")]
     pub version: u64,
+    /// What the executor has given a key that does not exist, or 0.
+    #[prost(fixed64, tag = "3")]
+    pub mark: u64,
 }
 
 /// The result of a program. If it has no replies, another field says why.
@@ -165,6 +174,9 @@ pub struct Report {
     /// What the rights of the client have denied last.
     #[prost(message, optional, boxed, tag = "11")]
     pub denial: Option<Box<Denial>>,
+    /// The answer to [`Program::begins_watch`], without the names of the keys.
+    #[prost(message, repeated, tag = "12")]
+    pub watched: Vec<Watch>,
 }
 
 #[derive(Message)]

@@ -158,9 +158,14 @@ const CALLS: &[Row] = &[
         "At the limit, the identity with the most sessions loses its least recently used one.",
     ),
     (
-        "idempotency keys of a group",
+        "idempotency keys that a group remembers for 24 hours",
+        Count(limits::IDEMPOTENCY_KEYS_KEPT_LONG_MAX as usize),
+        "A group with more keys forgets the oldest ones earlier, but none within an hour.",
+    ),
+    (
+        "replies above 1 KiB that a group keeps for idempotency keys",
         Count(limits::IDEMPOTENCY_KEYS_MAX),
-        "At the limit, the identity with the most keys loses its oldest one. No key is kept for more than 24 hours.",
+        "They may have 8 MiB together. The retry of a write whose reply is gone gets `reply_lost`.",
     ),
 ];
 

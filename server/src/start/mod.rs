@@ -191,6 +191,7 @@ fn run_node(
         .map_err(|error| refused(format!("cannot start the thread that saves indexes: {error}")))?;
     fence::record_option(args).map_err(refused)?;
     let region = remember_region(&args.data_dir, args.region.as_deref()).map_err(|error| refused(error.to_string()))?;
+    let has_region = region.is_some();
     region.into_iter().for_each(|region| drey_service::internal::regions::set_region(&node, region));
     redis::start(&node, args).map_err(refused)?;
     let _listeners = ports::open(&node, args).map_err(refused)?;
@@ -208,8 +209,10 @@ fn run_node(
             tracing::error!(%error, "cannot create the first administrator");
         }
     }
-    early_clients.release();
-    announce(&node, args, scheme);
+    if !has_region || drey_io::internal::await_first_round(&node) {
+        early_clients.release();
+        announce(&node, args, scheme);
+    }
     match node.wait() {
         _ if quorum_loss::is_promotion_pending(&args.data_dir) => Ok(End::Restarts),
         Err(_) if Fenced::of(&args.data_dir).is_ok_and(|fenced| fenced.is_some()) => Ok(End::Restarts),

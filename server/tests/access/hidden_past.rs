@@ -146,3 +146,18 @@ fn the_holder_of_a_new_jwt_can_list_and_then_watch() {
         assert!(reply.contains("green"), "{reply}");
     }
 }
+
+#[test]
+fn a_restored_identity_has_no_right_to_the_earlier_changes_of_its_new_cluster() {
+    let former = Site::start(&[]);
+    let reader = former.token("token create reader --grant consul/app/*:read");
+    let directory = tempfile::tempdir().unwrap();
+    let archive = directory.path().join("archive.drey");
+    former.admin(&format!("backup save {}", archive.display()));
+    let site = Site::start(&[]);
+    let version = store_and_delete(&site);
+    site.admin(&format!("backup restore {} default=former --identities", archive.display()));
+    assert_eq!(site.http(&reader, "GET /v1/buckets/consul/keys/app/color", "").text(), "blue");
+    let refused = watch(&site, &reader, "consul", &format!("prefix=app/&from={version}"));
+    assert!(refused.contains("compacted") && !refused.contains(SECRET), "{refused}");
+}

@@ -143,8 +143,8 @@ fn an_import_says_if_the_clients_of_its_store_do_not_see_it() {
     assert_eq!(found["kvs"][0]["value"], "cG9zdGdyZXM=");
 
     site.run("drop etcd").done();
-    site.run("set etcd k v").failed(1, &["drey create etcd --history forever"]);
-    site.run("create etcd").noted(&["drey history etcd --keep forever"]);
+    site.run("set etcd k v").failed(1, &["drey create etcd --history until-compacted"]);
+    site.run("create etcd").noted(&["drey history etcd --keep until-compacted"]);
     site.run("import etcd etcd.json").noted(&["do not see these keys yet"]);
 }
 

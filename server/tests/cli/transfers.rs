@@ -81,7 +81,7 @@ fn an_interrupted_export_continues() {
 }
 
 #[test]
-fn an_export_continues_in_the_file_that_an_earlier_version_has_begun() {
+fn an_export_of_an_unknown_moment_begins_again() {
     let (cluster, home) = (Cluster::of(1), Home::new());
     cluster.put_all(["a", "b"].map(|key| (key.to_owned(), "v".to_owned())));
     let all = rows(&cluster, "default");
@@ -91,6 +91,34 @@ fn an_export_continues_in_the_file_that_an_earlier_version_has_begun() {
     home.write("rows.progress", progress.to_string().as_bytes());
     home.drey(&format!("export default rows --resume --server {}", cluster.servers())).done();
     assert_eq!(std::fs::read_to_string(home.path("rows")).unwrap(), all);
+}
+
+#[test]
+fn a_resumed_export_is_of_one_moment_unless_the_user_waives_that() {
+    for (option, first_key) in [("", "0"), ("--consistent=false", "a")] {
+        let cluster = Cluster::of(1);
+        let home = Home::new();
+        cluster.put_all(["a", "b", "c"].map(|key| (key.to_owned(), "v".to_owned())));
+        let export = format!("export default rows --timeout 1s --server {}", cluster.servers());
+        cluster.nodes[0].fail_next(Fault::HangAfterFirstChunk);
+        home.drey(&export).failed(4, &["--resume"]);
+        cluster.put_all(["0", "z"].map(|key| (key.to_owned(), "v".to_owned())));
+        home.drey(format!("{export} --resume {option}").trim_end()).done();
+        let rows = std::fs::read_to_string(home.path("rows")).unwrap();
+        assert!(rows.starts_with(&format!(r#"{{"key":"{first_key}""#)) && rows.contains(r#""key":"z""#), "{rows}");
+    }
+}
+
+#[test]
+fn an_import_that_would_lose_an_expiry_needs_consent() {
+    let cluster = Cluster::of(1);
+    let home = Home::new();
+    let run = |line: &str| home.drey(&format!("{line} --server {}", cluster.servers()));
+    home.write("list", "key,value,expires\na,b,2031-01-01\n");
+    run("import list").failed(5, &["`expires`", "nothing was imported", "--accept-losses"]);
+    assert_eq!(rows(&cluster, "default"), "");
+    assert_eq!(run("import list --accept-losses").done().json()["left_out"]["count"], 1);
+    assert_eq!(run("compare list").code, Some(3));
 }
 
 #[test]
@@ -141,6 +169,10 @@ fn an_import_says_what_it_read_and_a_dry_run_writes_nothing() {
     let (cluster, home) = (Cluster::of(1), Home::new());
     let run = |line: &str| home.drey(&format!("{line} --server {}", cluster.servers()));
     home.write("list", b"Name;Color;TTL ms;Note\r\nalice;caf\xe9;600000;\r\nbob;green;;x\r\n");
+    run("import list").failed(2, &["line 2", "--encoding"]);
+    let run = |line: &str| {
+        run(&format!("{line}{}", if line.starts_with("import") { " --encoding windows-1252" } else { "" }))
+    };
     run("import list").failed(2, &["line 1", "`Name`, `Color`", "--key-column"]);
     let checked = run("import ~/list --key-column name --value-column color --dry-run --output text").done();
     let said = "checked 2 rows, and imported nothing; 1 expires\n  read: CSV with semicolons, windows-1252\n  \

@@ -124,3 +124,61 @@ fn a_revert_finds_the_hidden_flags_of_more_keys_than_one_read_scans() {
     let flags = listed.as_array().unwrap().iter().map(|entry| entry["Flags"].as_u64().unwrap());
     assert_eq!(Vec::from_iter(flags), Vec::from_iter(1..=KEYS));
 }
+
+#[test]
+fn forever_keeps_what_a_client_compacts() {
+    let mut plane = Plane::start();
+    plane.run("history etcd --keep forever").done();
+    let good = plane.delete_and_compact();
+    assert_eq!(plane.run(&format!("get etcd pod --at {good}")).done().text(), "good");
+
+    plane.run("history etcd --keep until-compacted").done();
+    plane.run("set etcd pod later").done();
+    let later = plane.delete_and_compact();
+    plane.run(&format!("get etcd pod --at {later}")).failed(5, &["compacted"]);
+}
+
+#[test]
+fn a_revert_takes_no_lock_from_its_holder_and_brings_no_key_of_a_lease_back() {
+    let mut plane = Plane::start();
+    let lease_key = |plane: &mut Plane, lease: u64, key: &str| {
+        plane.post("/v3/lease/grant", &json!({"ID": lease, "TTL": 600}), 200);
+        plane.post("/v3/kv/put", &json!({"key": key, "lease": lease}), 200);
+    };
+    lease_key(&mut plane, 1, "Zm9ybWVy");
+    let good = plane.version();
+    plane.post("/v3/lease/revoke", &json!({"ID": 1}), 200);
+    lease_key(&mut plane, 2, "aGVsZA==");
+    plane.run("set etcd lock owner --ttl 10m").done();
+    plane.run("set etcd pod wrong").done();
+    let keys = |plane: &Plane| {
+        let key = |line| serde_json::from_str::<Value>(line).unwrap()["key"].as_str().unwrap().to_owned();
+        plane.run("scan etcd").done().text().lines().map(key).collect::<Vec<_>>()
+    };
+
+    let revert = format!("revert etcd --to {good} --yes");
+    let reverted = plane.run(&revert);
+    assert!(
+        reverted.code == Some(3) && reverted.text().contains(r#""expired":1,"held":1,"expiring":1"#),
+        "{}",
+        reverted.text()
+    );
+    assert_eq!(plane.run("get etcd pod").done().text(), "good");
+    assert_eq!(keys(&plane), ["held", "lock", "pod"]);
+    assert_eq!(plane.run(&format!("{revert} --expiring")).code, Some(3));
+    assert_eq!(keys(&plane), ["held", "pod"]);
+
+    let delete = json!({"success": [{"delete": {"key": "held"}}], "flags_of_version": good});
+    assert_eq!(plane.post("/v1/buckets/etcd/txn", &delete, 200)["succeeded"], false);
+    let flagged = plane.http.get(&format!("/v1/buckets/etcd/flags?at_version={good}")).json(200);
+    assert_eq!(flagged["entries"], json!([{"key": "former", "flags": "0", "is_held": true, "ends_with_holder": true}]));
+}
+
+#[test]
+fn a_revert_restores_flags_that_have_changed_alone() {
+    let mut plane = Plane::start();
+    let good = plane.version();
+    plane.http.request("PUT /v1/kv/pod?flags=7", "drey-bucket: etcd\r\n", "good").json(200);
+    plane.run(&format!("revert etcd --to {good} --yes")).done();
+    assert_eq!(plane.http.request("GET /v1/kv/pod", "drey-bucket: etcd\r\n", "").json(200)[0]["Flags"], 0);
+}

@@ -348,11 +348,13 @@ async fn an_interrupted_scan_reports_its_position() {
     assert!(error.message.contains(r#"after key "b""#), "{error}");
 
     cluster.nodes[0].fail_next(Fault::HangAfterFirstChunk);
-    let mut stream = bucket.scan(Scan::all().consistent(true)).await.expect("begun");
+    let mut stream = bucket.scan(Scan::all()).await.expect("begun");
     assert_eq!(stream.next_chunk().await.expect("read").expect("a chunk").entries.len(), 2);
+    bucket.put("a", "changed").await.expect("written");
     cluster.nodes[0].kill();
+    cluster.restart(0);
     let error = stream.next_chunk().await.expect_err("the view was lost with its node");
-    assert_eq!(error.code, Code::Unavailable);
+    assert_eq!(error.code, Code::Compacted);
     assert!(error.message.contains(r#"after key "b""#), "{error}");
 }
 

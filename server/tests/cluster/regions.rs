@@ -413,6 +413,38 @@ fn a_minority_is_promoted_only_on_request_and_the_other_member_keeps_its_files_u
     assert!(!kept.exists());
 }
 
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn another_standby_region_that_does_not_answer_must_be_named() {
+    let mut cluster = start(&["a", "b", "c"]);
+    set(&cluster, 0, "k");
+    cluster.command(1, &["get", "k"]);
+    [2, 0].into_iter().for_each(|node| cluster.kill(node));
+    let refusal = || Some(cluster.refused(1, &["promote", "b", "--force", "--yes", "--minority"]).1);
+    until("the refusal", || refusal().filter(|printed| printed.contains("--without-region c")));
+    cluster.command(1, &["promote", "b", "--force", "--yes", "--without-region", "c"]);
+    assert_eq!(cluster.command(1, &["get", "k"])["value"], "v");
+}
+
+#[test]
+#[ignore = "long: .ci/full long-tests"]
+fn a_region_that_reaches_only_the_backup_is_fenced() {
+    let mut cluster = start(&["a", "b"]);
+    let store = tempfile::tempdir().unwrap();
+    cluster.command(0, &["backup", "to", store.path().to_str().unwrap(), "--interval", "1s"]);
+    set(&cluster, 0, "k");
+    cluster.command(1, &["get", "k"]);
+    cluster.kill(0);
+    force(&cluster, 1, "b");
+    let has_fence =
+        || std::process::Command::new("find").arg(store.path()).args(["-name", "fence-*"]).output().unwrap();
+    until("the fence is in the backup", || (!has_fence().stdout.is_empty()).then_some(()));
+    cluster.kill(1);
+    cluster.start_node(0);
+    assert_eq!(cluster.wait_for_exit(0, TIMEOUT), Some(REFUSED), "{}", cluster.log(0));
+    assert!(cluster.log(0).contains("this node is fenced"), "{}", cluster.log(0));
+}
+
 /// Returns text that hardly compresses.
 fn noise(bytes: usize) -> String {
     let numbers = std::iter::successors(Some(1_u64), |last| Some(last.wrapping_mul(6_364_136_223_846_793_005) | 1));

@@ -3,5 +3,6 @@
 mod buckets;
 mod budgets;
 mod growing_requests;
+mod many_shards;
 mod memory;
 mod worst_inputs;

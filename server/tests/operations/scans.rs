@@ -25,8 +25,9 @@ fn a_scan_survives_the_restart_of_its_node() {
         }
     });
     for order in [&["--prefix", "k"][..], &["--reverse"]] {
-        let mut strict = runtime.block_on(bucket.scan(Scan::all().consistent(true))).unwrap();
+        let mut strict = runtime.block_on(bucket.scan(Scan::all())).unwrap();
         runtime.block_on(strict.next_chunk()).unwrap().unwrap();
+        let unread = runtime.block_on(bucket.scan(Scan::prefix("k"))).unwrap();
         let mut scan = Command::new(env!("CARGO_BIN_EXE_drey"))
             .args(["--server", cluster.address(0), "--output", "json", "--timeout", "30s", "scan", "default"])
             .args(order)
@@ -47,8 +48,12 @@ fn a_scan_survives_the_restart_of_its_node() {
             expected.reverse();
         }
         assert!(found == expected, "{} keys, from {:?} to {:?}", found.len(), found.first(), found.last());
+        // Now the bucket no longer has the state of the other two scans.
+        let changed = runtime.block_on(bucket.put("k000000", "changed")).unwrap();
+        let (entries, version) = runtime.block_on(unread.collect_with_version()).unwrap();
+        assert!(version >= changed && entries.len() == expected.len() && entries[0].value == "changed");
         let error = runtime.block_on(strict.collect()).unwrap_err();
-        assert_eq!(error.code, Code::Unavailable, "{error}");
+        assert_eq!(error.code, Code::Compacted, "{error}");
         assert!(error.message.contains("the scan ended after key"), "{error}");
     }
 }

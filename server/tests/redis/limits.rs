@@ -117,7 +117,7 @@ fn a_script_can_search_for_the_limit_of_unpack() {
 #[test]
 fn a_script_that_only_redis_can_run_has_no_effects() {
     let (_cluster, mut client) = single();
-    for script in ["redis.call('SET', 'b', 1) redis.acl_check_cmd('GET', 'a')", r"return 'C:\users'"] {
+    for script in ["redis.call('SET', 'b', 1) redis.acl_check_cmd('GET', 'a')", "return coroutine.running()"] {
         assert_eq!([client.request("MULTI"), client.request("INCR a")], ["+OK", "+QUEUED"]);
         assert_eq!(call(&mut client, &["EVAL", script, "0"]), "+QUEUED");
         assert!(client.request("EXEC").starts_with('-'), "{script}");

@@ -12,6 +12,7 @@ mod lookalikes;
 mod notifications;
 mod operations;
 mod others;
+mod results;
 mod scripts;
 pub(crate) mod server;
 mod sessions;

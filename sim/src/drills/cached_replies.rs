@@ -9,8 +9,8 @@ use drey_core::operation::{BatchOp, Command, Operation, Reply, Write, WriteId};
 use super::client::{CHUNK_LEN, DrillClient, Stop, all_served, broken, ensure, key, put};
 use crate::workloads::programs::owner;
 
-/// Large or many replies push the oldest ones out. A session then refuses to repeat that write,
-/// but an idempotency key is forgotten.
+/// Large or many replies push the oldest ones out. A session or an idempotency key then refuses
+/// to repeat that write.
 pub(super) fn large_replies(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.create(None, None)?;
     client.apply([put("large", vec![7; FORMER_VALUE_BYTES_MAX])])?;
@@ -45,13 +45,13 @@ pub(super) fn owners(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 /// Returns how often `count` must have been applied.
 fn fill_idempotency_keys(client: &mut DrillClient<'_>, count: &Operation) -> Result<u64, Stop> {
     let last = (IDEMPOTENCY_REPLY_BYTES_MAX / FORMER_VALUE_BYTES_MAX) as u64;
-    for number in (1..=last).chain([last, 1]) {
+    for number in (1..=last).chain([last]) {
         client.succeeds(keyed(count.clone(), &number.to_string(), "count"))?;
     }
     let other = keyed(count.clone(), &last.to_string(), "something else");
     client.fails("an idempotency key belongs to one request", other, "invalid_argument")?;
-    // The last key was still known, the first one was not.
-    Ok(last + 1)
+    client.fails("a key outlasts its reply", keyed(count.clone(), "1", "count"), "data_loss")?;
+    Ok(last)
 }
 
 /// Returns how often the counter must have been incremented.
@@ -66,9 +66,8 @@ fn use_many_idempotency_keys(client: &mut DrillClient<'_>) -> Result<u64, Stop> 
     for numbers in others.chunks(CHUNK_LEN) {
         all_served(&client.request_all(numbers.iter().copied().map(count))?)?;
     }
-    // The older keys of other buckets stay. This one has most, and keeps at least half of all.
     in_turn(client, [IDEMPOTENCY_KEYS_MAX / 2 + 1, 0])?;
-    Ok(IDEMPOTENCY_KEYS_MAX as u64 + 2)
+    Ok(IDEMPOTENCY_KEYS_MAX as u64 + 1)
 }
 
 /// Returns how often `count` must have been applied.

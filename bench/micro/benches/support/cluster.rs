@@ -123,7 +123,13 @@ impl Cluster {
 
 impl Node {
     fn new(number: u64, size: u64, now: Tick) -> Node {
-        let log = RecoveredLog { next_epoch: 1, groups: Default::default(), segments: Vec::new(), seals: Vec::new() };
+        let log = RecoveredLog {
+            next_epoch: 1,
+            groups: Default::default(),
+            segments: Vec::new(),
+            seals: Vec::new(),
+            tails: Vec::new(),
+        };
         let (shard, worker) =
             start_shard(config(number, size), number, now, &log, MemoryStore::new()).expect("an empty start");
         let peers = size as usize;

@@ -24,6 +24,11 @@ impl Overlay {
     /// A round without effects gets no entry in the log, so the next round starts at the same position. The
     /// deletions are then moved to that start, where they come before all pops of the next round.
     pub(in crate::executor) fn note_deletions(&self, round: &mut RoundDeletions, has_effects: bool) {
+        if let Some(source) = &self.source
+            && let Some(watched) = source.absent_keys()
+        {
+            self.passing_keys.iter().for_each(|key| round.note_passing_key(watched, source.fingerprint(key)));
+        }
         for &(key, position) in &self.deletions {
             let position = if has_effects { position } else { TaskPosition { writes: 0, ..position } };
             if let Some(source) = &self.source

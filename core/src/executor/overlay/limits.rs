@@ -11,6 +11,7 @@ use crate::error::Error;
 use crate::executor::meter::TimeCheck;
 use crate::executor::source::Source;
 use crate::limits::BATCH_BYTES_MAX;
+use crate::machine::absent_keys::AbsentKeys;
 use crate::machine::deletions::TaskPosition;
 use crate::mutation::ExtraMutation;
 use crate::name::Key;
@@ -56,6 +57,15 @@ pub trait TaskView {
     /// Returns the version of a key, which is 0 if it does not exist. Unlike [`Overlay::get`], it keeps no
     /// value in memory.
     fn current_version(&mut self, key: &Key) -> Result<Version, Unread>;
+
+    /// Returns whether the bucket has a history.
+    fn has_history(&self) -> bool;
+
+    /// Returns a mark that a key keeps until it is written, even if it does not exist before or afterwards.
+    fn mark(&mut self, key: &Key) -> u64;
+
+    /// Returns whether a key still has a mark. No comparison covers that, so the round's write then needs a fence.
+    fn has_mark(&mut self, key: &Key, mark: u64) -> bool;
 
     /// Like [`Overlay::entry`], for a caller that needs only the type, the size and the time to live of a key. It loads no
     /// value. Unlike [`TaskView::current_version`], it need not wait for the commit of an earlier round.
@@ -165,6 +175,23 @@ impl TaskView for Overlay {
             source.check_has_version(key)?;
         }
         Ok(self.outline(key)?.map_or(Version(0), |entry| entry.version))
+    }
+
+    fn has_history(&self) -> bool {
+        self.source.as_ref().is_some_and(Source::has_history)
+    }
+
+    fn mark(&mut self, key: &Key) -> u64 {
+        let mark = |source: &Source| Some(source.absent_keys()?.mark(source.fingerprint(key), source.executor_term));
+        self.source.as_ref().and_then(mark).unwrap_or_default()
+    }
+
+    fn has_mark(&mut self, key: &Key, mark: u64) -> bool {
+        let Some(source) = &mut self.source else { return false };
+        // A stand-in has no fence, and relies on the comparison of the key's version.
+        source.reads.has_scanned |= source.executor_term.is_some();
+        let is_intact = |watched: &AbsentKeys| watched.is_intact(source.fingerprint(key), mark, source.executor_term);
+        !self.written.contains_key(key) && source.absent_keys().is_some_and(is_intact)
     }
 
     fn outline(&mut self, key: &Key) -> Result<Option<&Entry>, Unread> {

@@ -83,6 +83,8 @@ pub struct Overlay {
     steps: Vec<Step>,
     /// The deletions of the current task that keep earlier pops from going back.
     deletions: Vec<(DeletedKey, TaskPosition)>,
+    /// The keys that the last task has created and deleted again.
+    passing_keys: Vec<Key>,
     pub(super) uses_collections: bool,
     /// The error for a task that writes, if the bucket is importing.
     refusal_of_writes: Option<Error>,
@@ -404,9 +406,7 @@ impl Overlay {
         };
         // A put alone would keep the lock, the flags and the creation of the deleted key. Only a history has those.
         let delete = match &operation {
-            Some(BatchOp::Put { key, .. })
-                if pending.follows_delete && self.source.as_ref().is_some_and(Source::has_history) =>
-            {
+            Some(BatchOp::Put { key, .. }) if pending.follows_delete && self.has_history() => {
                 Some(BatchOp::Delete { key: key.clone() })
             }
             _ => None,
@@ -437,6 +437,11 @@ impl Overlay {
         Some(Predecessor { number: 0, began_ms: clock_ms, clock_ms, kept_ttls, written, heads, chain })
     }
 
+    /// Returns whether the current task writes a key that an earlier one of the round has written.
+    pub(super) fn rewrites_earlier_task(&self) -> bool {
+        self.pending.by_key.keys().any(|key| self.written.contains_key(key))
+    }
+
     pub(super) fn is_untouched_by_task(&self) -> bool {
         self.newly_read.is_empty() && self.outlines.is_empty() && self.pending.by_key.is_empty()
     }
@@ -454,7 +459,11 @@ impl Overlay {
         let (Writes { by_key, growth, .. }, mut steps) =
             (std::mem::take(&mut self.pending), std::mem::take(&mut self.steps));
         steps.extend(operations.into_iter().map(Step::Op));
+        self.passing_keys.clear();
         for (key, Pending { entry, head, keeps_ttl, .. }) in by_key {
+            if entry.is_none() && self.version(&key) == Some(Version(0)) {
+                self.passing_keys.push(key.clone());
+            }
             match keeps_ttl {
                 true => self.kept_ttls.insert(key.clone()),
                 false => self.kept_ttls.remove(&key),

@@ -17,6 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::collection::Kind;
+use crate::machine::absent_keys::AbsentKeys;
 use crate::machine::applier::{Applier, TargetBucket};
 use crate::machine::apply::Answer;
 use crate::machine::rounds::links::Link;
@@ -170,6 +171,8 @@ struct RoundOutcome {
 #[derive(Debug, Default)]
 pub(crate) struct RoundDeletions {
     outcome: Option<Arc<RoundOutcome>>,
+    /// The keys that a task has created and deleted again, of which the log has nothing.
+    passing_keys: Vec<(AbsentKeys, u64)>,
 }
 
 impl RoundDeletions {
@@ -185,8 +188,13 @@ impl RoundDeletions {
         all.lock().keys.note(key, Boundary::at(position), Some(Arc::clone(outcome)));
     }
 
+    pub(crate) fn note_passing_key(&mut self, watched: &AbsentKeys, fingerprint: u64) {
+        self.passing_keys.push((watched.clone(), fingerprint));
+    }
+
     /// Lets the deletions stand, because their round has succeeded.
     pub(crate) fn keep(mut self) {
+        self.passing_keys.iter().for_each(|(watched, fingerprint)| watched.touch(|| *fingerprint));
         self.end(true);
     }
 

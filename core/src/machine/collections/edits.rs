@@ -256,6 +256,8 @@ impl Applier<'_> {
         let kind = RecentKind::put(key, value, *expiry_ms, Content::Collection);
         self.note_kind(target, store_key, kind, *version)?;
         if !head.exists() {
+            // A collection that one write creates and empties is never stored.
+            self.touch_watched(target, store_key);
             self.note_change(target, store_key, NewValue::Delete, *version)?;
         }
         Ok(())

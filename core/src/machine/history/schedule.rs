@@ -60,6 +60,11 @@ impl Schedule {
         [&self.compactions, &self.leases].into_iter().filter_map(SortedSet::first).map(|(due_ms, _)| *due_ms).min()
     }
 
+    /// Returns when the next lease is due.
+    pub(in crate::machine) fn first_lease_ms(&self) -> Option<u64> {
+        self.leases.first().map(|(due_ms, _)| *due_ms)
+    }
+
     /// Returns the history whose compaction has been due for the longest time.
     pub(in crate::machine) fn due_compaction(&self, clock_ms: u64) -> Option<BucketName> {
         self.compactions.first().filter(|(due_ms, _)| *due_ms <= clock_ms).map(|(_, name)| name.clone())

@@ -1,4 +1,4 @@
-//! The names of a group's former keyspaces.
+//! The names of a group's former keyspaces, and since format 20 of all dropped buckets.
 //!
 //! A new keyspace begins at version 1. Under the name of a former one, that would make old conditions
 //! and fencing tokens valid again. So one record (`t`) has a bit for the hash of each such name. A

@@ -2,8 +2,10 @@
 //! is applied once, and both get the same reply.
 //!
 //! Unlike a session, an idempotency key needs no call before the write, and the client never
-//! acknowledges the reply. So a reply is kept for a limited time, and only while there are not too
-//! many: then the tenant that has most loses its oldest. A write that is sent again later is applied again.
+//! acknowledges the reply. So a key is kept for a limited time, in the [ledger](super::ledger).
+//!
+//! This table has the replies that are too large for the ledger, and all keys of entries before format 20. If there are
+//! too many, the tenant that has most loses its oldest.
 //!
 //! A key is identified by its hash with the highest bit set. Its record is among those of the
 //! sessions:
@@ -63,7 +65,7 @@ impl KnownKey {
 /// the loss of a majority of the disks.
 pub(in crate::machine) struct KeptReply {
     index: LogIndex,
-    made_ms: u64,
+    pub(super) made_ms: u64,
     tenant: Option<Tenant>,
     /// A hash of the request.
     pub(in crate::machine) request: u64,
@@ -71,11 +73,16 @@ pub(in crate::machine) struct KeptReply {
 }
 
 impl KeptReply {
-    pub(super) fn has_expired(&self, clock_ms: u64) -> bool {
+    /// Returns a record for the ledger, which needs no tenant.
+    pub(in crate::machine) fn new(id: WriteId, reply: Bytes, entry: AppliedEntry) -> KeptReply {
+        KeptReply { index: entry.index, made_ms: entry.clock_ms, tenant: None, request: id.sequence, reply }
+    }
+
+    pub(in crate::machine) fn has_expired(&self, clock_ms: u64) -> bool {
         KnownKey { index: self.index, made_ms: self.made_ms, bytes: 0 }.has_expired(clock_ms)
     }
 
-    fn encode(&self) -> Bytes {
+    pub(super) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(HEADER_BYTES + self.tenant.map_or(0, |_| TENANT_BYTES) + self.reply.len());
         out.put_u8(if self.tenant.is_some() { FORMAT } else { FORMAT_WITHOUT_TENANT });
         out.put_u64_le(self.index.0);

@@ -11,14 +11,19 @@ use crate::store::{Read, StoreError};
 impl Catalog {
     /// Returns the reply that applying a write with this id would repeat, if that write has succeeded.
     pub(crate) fn kept_reply(&self, store: &dyn Read, id: WriteId, clock_ms: u64) -> Result<Option<Reply>, StoreError> {
-        let key = match id.key_owner() {
-            _ if !id.is_keyed() => self.generation.session_reply(id.session, id.sequence),
-            Some(owner) => {
-                self.generation.session(WriteId { session: owner.stored_number(id.session), ..id }.keyed().session)
-            }
-            None => self.generation.session(id.session),
+        let hash = match id.key_owner() {
+            Some(owner) => WriteId { session: owner.stored_number(id.session), ..id }.keyed().session,
+            None => id.session,
         };
-        let Some(mut bytes) = store.get(&key)? else { return Ok(None) };
+        let key = match id.is_keyed() {
+            true => self.generation.session(hash),
+            false => self.generation.session_reply(id.session, id.sequence),
+        };
+        let mut found = store.get(&key)?;
+        if id.is_keyed() && found.is_none() {
+            found = store.get(&self.generation.ledger_record(hash))?;
+        }
+        let Some(mut bytes) = found else { return Ok(None) };
         if id.is_keyed() {
             let kept = KeptReply::decode(bytes).map_err(|error| damaged(&key, error))?;
             if kept.request != id.sequence || kept.has_expired(clock_ms) {

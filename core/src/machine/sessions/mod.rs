@@ -18,6 +18,7 @@ mod eviction;
 pub(super) mod idempotency;
 #[cfg(feature = "model")]
 mod inspection;
+pub(crate) mod ledger;
 mod lookup;
 pub(super) mod records;
 mod shares;

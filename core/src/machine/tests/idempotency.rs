@@ -3,6 +3,7 @@
 use super::*;
 use crate::limits::{IDEMPOTENCY_KEY_MS_MAX, IDEMPOTENCY_KEYS_MAX};
 use crate::operation::{BatchOp, WriteId};
+use crate::wire::format::corrections;
 
 const NOW_MS: u64 = 1_000;
 
@@ -35,7 +36,22 @@ fn a_write_with_the_same_key_is_applied_once() {
 }
 
 #[test]
-fn the_oldest_keys_are_removed_when_there_are_too_many() {
+fn a_key_outlasts_any_number_of_others_and_its_records_go_after_a_day() {
+    let mut replica = Replica::of_format(corrections::IDEMPOTENCY_KEYS_STAY);
+    for number in 0..=IDEMPOTENCY_KEYS_MAX {
+        replica.run_at(NOW_MS, &[add(&number.to_string(), "a")]);
+    }
+    replica.assert_stored();
+    let records = replica.store.len();
+    assert_eq!(sum(&replica.run_at(NOW_MS, &[add("0", "a")])[0]), b"1");
+    replica.run_at(NOW_MS + IDEMPOTENCY_KEY_MS_MAX, &[add("2", "again"), add("later", "a")]);
+    assert_eq!(replica.store.len(), records - 4, "each new key has removed two old ones");
+    let again = replica.run_at(NOW_MS + IDEMPOTENCY_KEY_MS_MAX, &[add("2", "again")]);
+    assert_eq!(sum(&again[0]), (IDEMPOTENCY_KEYS_MAX + 2).to_string().as_bytes(), "its former place is gone");
+}
+
+#[test]
+fn an_earlier_format_removes_the_oldest_keys_when_there_are_too_many() {
     let mut replica = Replica::new();
     for number in 0..=IDEMPOTENCY_KEYS_MAX {
         replica.run_at(NOW_MS, &[add(&number.to_string(), "a")]);

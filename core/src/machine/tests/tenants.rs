@@ -13,7 +13,7 @@ const FLOODER: Owner = Owner(10);
 const OTHERS: [(Owner, &str); 2] = [(FLOODER, "quiet"), (Owner(11), "busy")];
 
 fn replica() -> Replica {
-    let mut replica = Replica::of_format(FORMAT_WITH_BOUNDS);
+    let mut replica = Replica::of_format(crate::wire::format::corrections::IDEMPOTENCY_KEYS_STAY);
     replica.run_at(1, &[create("busy"), create("quiet")]);
     replica.run(&[put_bytes("busy", "large", LARGE_BYTES), put_bytes("quiet", "large", LARGE_BYTES)]);
     replica
@@ -90,7 +90,7 @@ fn many_sessions_and_keys_end_none_of_others() {
         let reply = replica.run_one(first.clone());
         let writes = (0..IDEMPOTENCY_KEYS_MAX).map(|number| count(keyed(FLOODER, number + 2), "busy", false));
         replica.run(&writes.collect::<Vec<_>>());
-        assert_ne!(replica.run_one(first), reply);
+        assert_eq!(replica.run_one(first), reply);
     });
 }
 

@@ -22,6 +22,7 @@ use crate::name::BucketName;
 use crate::operation::BucketInfo;
 use crate::operation::typed::{Reply, Write};
 use crate::types::Version;
+use crate::wire::format::corrections;
 
 const HAS_MAX_BYTES: u8 = 1 << 2;
 const IF_NOT_EXISTS: u8 = 1 << 5;
@@ -109,6 +110,9 @@ impl Applier<'_> {
             return Ok(Reply::Dropped { existed: false });
         }
         self.drop_aspects(name)?;
+        if self.format >= corrections::DROPPED_NAMES_ARE_REMEMBERED {
+            self.remember_former_keyspace(name);
+        }
         let version = self.take_version();
         self.note_bucket_change(name, RecentKind::Drop, version);
         Ok(Reply::Dropped { existed: true })

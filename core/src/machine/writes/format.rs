@@ -70,7 +70,7 @@ impl Write {
             Write::System(write) => write.format_needed(),
             Write::Keyspace(KeyspaceWrite::CreateYielding { .. }) => corrections::CONSUL_HISTORY_YIELDS,
             Write::ChangeAccess(change) => change.format(),
-            Write::ChangeRegions(_) => crate::wire::format::FORMAT_WITH_REGIONS,
+            Write::ChangeRegions(change) => change.format(),
             Write::SetLimits(_)
             | Write::Evict { .. }
             | Write::Keyspace(KeyspaceWrite::RevokeWithin { .. } | KeyspaceWrite::GrantSession { .. })

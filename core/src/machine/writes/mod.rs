@@ -486,6 +486,7 @@ pub(super) fn encode_reply(reply: &Reply, out: &mut Vec<u8>) {
         | Reply::ChangesForgotten { .. }
         | Reply::ChangesAwaited { .. }
         | Reply::HistoryAwaited { .. }
+        | Reply::ExpiryAwaited(_)
         | Reply::ReadIndex { .. }
         | Reply::ChangesOnDisk(_) => panic!("the reply stays on its node"),
     }

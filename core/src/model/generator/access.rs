@@ -8,6 +8,7 @@ use crate::system::access::{
     AccessChange, Buckets, ClaimRule, GrantTime, Grantee, Home, Issuer, KeyGrant, KeySource, Level, Logouts, Record,
     RecordName, Residence, Role, Session, User,
 };
+use crate::system::fencing::KEY_BYTES;
 use crate::system::regions::RegionChange;
 use crate::system::{BackupChange, BackupSetting, Grant, Identities, Identity, Members, Permission, SystemWrite};
 use crate::types::{GroupId, Incarnation, NodeId};
@@ -167,11 +168,10 @@ impl Generator<'_> {
         let region = self.dice.pick(&["a", "a", "b"]).to_owned();
         let ids = || members.iter().map(|member| member.id);
         let promotions = self.about(members.regions().promotions);
-        match self.dice.below(8) {
-            0..=4 => {
-                let member = self.dice.pick_any(ids().chain([NodeId(u64::MAX)])).unwrap_or(NodeId(0));
-                RegionChange::Place { member, region }
-            }
+        let any_member = || self.dice.pick_any(ids().chain([NodeId(u64::MAX)])).unwrap_or(NodeId(0));
+        match self.dice.below(9) {
+            0..=4 => RegionChange::Place { member: any_member(), region },
+            8 => RegionChange::SetKey { member: any_member(), key: vec![self.dice.pick(&[1, 2]); KEY_BYTES].into() },
             5 | 6 => {
                 RegionChange::Promote { region, voters: ids().filter(|_| !self.dice.one_in(4)).collect(), promotions }
             }

@@ -2,14 +2,14 @@
 
 use super::Generator;
 use crate::internal::{LimitsChange, Write};
-use crate::limits::HISTORY_MS_MAX;
+use crate::limits::{HISTORY_FOREVER_MS, HISTORY_MS_MAX};
 use crate::operation::Moment;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::types::Version;
 
 impl Generator<'_> {
     pub(super) fn keep_ms(&self) -> u64 {
-        self.dice.pick(&[1_000, 4_000, 100_000, HISTORY_MS_MAX])
+        self.dice.pick(&[1_000, 4_000, 100_000, HISTORY_FOREVER_MS, HISTORY_MS_MAX])
     }
 
     fn max_bytes(&self) -> Option<u64> {

@@ -90,6 +90,9 @@ impl Model {
         if existed {
             self.drop_staged_copy(name)?;
             self.take_bucket(name);
+            if self.format >= corrections::DROPPED_NAMES_ARE_REMEMBERED {
+                self.former_keyspaces.insert(name.clone());
+            }
             let version = self.take_version();
             self.announce(name, None, ChangeKind::Drop, version);
         }

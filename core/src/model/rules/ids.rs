@@ -206,6 +206,11 @@ impl Model {
             None => id.session,
         };
         match kept(self, number) {
+            Some(first) if first.request == id.sequence && first.has_lost_reply => {
+                // The forgotten reply can also be that of an earlier use of the key.
+                let is_lost = *answer == Err(Error::reply_lost()) && first.answer.is_ok();
+                return self.expect_repetition(if is_lost { answer } else { &first.answer }, answer);
+            }
             Some(first) if first.request == id.sequence => return self.expect_repetition(&first.answer, answer),
             Some(_) => return self.expect_refusal(Why::IdReused, answer),
             None => {}
@@ -215,18 +220,28 @@ impl Model {
         let may_succeed_later =
             matches!(answer, Err(Error::QuotaExceeded(_))) && self.format >= corrections::QUOTA_REFUSAL_NOT_KEPT;
         if is_final(answer) && !may_succeed_later {
-            self.keyed_replies
-                .insert(number, KeyedReply { request: id.sequence, made_ms: now_ms, answer: answer.clone() });
+            let stays = self.format >= corrections::IDEMPOTENCY_KEYS_STAY;
+            let kept = KeyedReply {
+                request: id.sequence,
+                made_ms: now_ms,
+                answer: answer.clone(),
+                stays,
+                has_lost_reply: false,
+            };
+            self.keyed_replies.insert(number, kept);
         }
-        // A key is forgotten only if it has expired, or if the group has no room for it.
+        // A large reply is forgotten only if it has expired, or if the group has no room for it. So was its key.
         while let Some(&Choice::KeyForgotten(old)) = self.choices.front()
             && old != number
-            && (self.keyed_replies.get(&old).is_some_and(has_expired)
+            && (self.keyed_replies.get(&old).is_some_and(|kept| has_expired(kept) || kept.stays)
                 || self.keyed_replies.len() > IDEMPOTENCY_KEYS_MAX
                 || self.has_seen_much_data())
         {
             self.choices.pop_front();
-            self.keyed_replies.remove(&old);
+            match self.keyed_replies.get_mut(&old) {
+                Some(kept) if kept.stays => kept.has_lost_reply = true,
+                _ => _ = self.keyed_replies.remove(&old),
+            }
         }
         outcome
     }

@@ -24,6 +24,10 @@ impl Cluster {
                 require(*promotions == self.promotions, Why::Conflict)?;
                 self.primary_region = None;
             }
+            RegionChange::SetKey { member, key } => {
+                require(self.members.contains_key(member), Why::NotFound)?;
+                self.keys.insert(*member, key.clone());
+            }
             RegionChange::Place { .. } | RegionChange::Promote { .. } | RegionChange::PromoteAll { .. } => {}
         }
         self.promotions += u64::from(self.primary_region != before.primary_region);

@@ -166,6 +166,7 @@ impl Cluster {
         groups.remove(&group);
         if groups.is_empty() {
             self.regions.remove(&id);
+            self.keys.remove(&id);
             self.removed.extend(self.members.remove(&id).and_then(|member| member.incarnation));
             self.removed = self.removed.skip(self.removed.len().saturating_sub(REMOVED_MEMBERS_MAX));
         }

@@ -73,7 +73,7 @@ impl Replica {
     /// Replaces this replica's state, which contradicts the leader's.
     pub(in crate::replica) fn replace_state(&mut self, meta: SnapshotMeta, turn: &mut Turn) {
         let (term, vote) = self.raft.promises();
-        let hard_state = Some(HardState { term, vote, commit: meta.index });
+        let hard_state = Some(HardState { term, vote, commit: meta.index, lost: None });
         let kind = InstallKind::Replacement;
         let step = InstallStep::KeepingDivergentData;
         self.snapshots.install = Some(Install { kind, meta, hard_state, messages: Vec::new(), step });

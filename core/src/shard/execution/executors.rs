@@ -74,6 +74,8 @@ pub(super) struct Executor {
     pub(super) proposed: Option<(u64, usize)>,
     /// Whether a read index was reached after all tasks of the round had arrived.
     is_confirmed: bool,
+    /// Whether the next or the present round first waits for the removal of what has expired.
+    awaits_expiries: bool,
     /// The end of the round's fence, if it has one.
     fence_until_ms: Option<u64>,
     /// The number of further rounds that get a fence.
@@ -126,6 +128,7 @@ impl Executor {
         let has_enough = || self.waiting.iter().nth(Knob::OverlappingTasks.or(OVERLAPPING_TASKS_MIN) - 1).is_some();
         let can_overlap = |predecessor: &Predecessor| {
             self.wants_overlaps()
+                && !self.awaits_expiries
                 && rounds - predecessor.number < ROUNDS_KEPT / 2
                 && has_enough()
                 && !self.wants_to_log(&self.waiting)
@@ -285,11 +288,14 @@ impl Shard {
             executor.fenced_rounds -= 1;
             executor.fence_until_ms = Some(now.mono_ms + if is_needed { FENCE_MS_MAX } else { PRECAUTION_MS_MAX });
         }
-        if name.term.is_some() && executor.keeps_writing() {
+        if name.term.is_some() && executor.keeps_writing() && !executor.awaits_expiries {
             return executor.step = Step::Ready(tasks, None);
         }
         executor.step = Step::Confirming(tasks);
-        let op = ReadOp::get_many(name.bucket.clone(), Vec::new());
+        let op = match executor.awaits_expiries {
+            true => ReadOp::after_expiries(name.bucket.clone()),
+            false => ReadOp::get_many(name.bucket.clone(), Vec::new()),
+        };
         let deadline_ms = now.mono_ms + self.config.timing.leader_wait_ms;
         let id = self.request_for(Purpose::Confirmation(name), deadline_ms, Stage::Reading);
         self.with_replica(now, group, out, |replica, _| replica.read_linearizable(WaitingRead { id, op, stays: true }));
@@ -318,7 +324,11 @@ impl Shard {
                 let until_ms = now.mono_ms + (write_ms - clock_ms) + PRECAUTION_MS_MAX;
                 executor.fence_until_ms = executor.fence_until_ms.max(Some(until_ms));
             }
-            let present = if executor.is_confirmed { Moment::Present(clock_ms) } else { Moment::BeforeWrite(clock_ms) };
+            let present = match (executor.is_confirmed, mem::take(&mut executor.awaits_expiries)) {
+                (true, true) => Moment::AfterExpiries(clock_ms),
+                (true, false) => Moment::Present(clock_ms),
+                (false, _) => Moment::BeforeWrite(clock_ms),
+            };
             let moment = write_ms.map_or(present, Moment::Future);
             let predecessor = executor.predecessor.take();
             let round = Round { executor: name.clone(), group, moment, tasks, size, format, waiters, predecessor };
@@ -328,7 +338,18 @@ impl Shard {
     }
 
     pub(super) fn round_finished(&mut self, now: Tick, round: FinishedRound, out: &mut Vec<Output>) {
-        let FinishedRound { executor: name, mut ran, rest, write, waiters, woken, predecessor, effects, .. } = round;
+        let FinishedRound {
+            executor: name,
+            mut ran,
+            rest,
+            write,
+            waiters,
+            woken,
+            predecessor,
+            effects,
+            awaits_expiry,
+            ..
+        } = round;
         let last_owner = ran.last().map(|(queued, _)| queued.task.owner);
         let is_final = |outcome: &Outcome| matches!(outcome, Outcome::Stopped(_) | Outcome::Unsupported);
         let ended = ran.extract_if(.., |(_, outcome)| is_final(outcome)).collect();
@@ -337,6 +358,7 @@ impl Shard {
         let Some(executor) = self.execution.executors.get_mut(&name) else { return };
         executor.waiting.resume(rest, last_owner);
         executor.waiters = waiters;
+        executor.awaits_expiries = awaits_expiry;
         executor.woken.extend(woken);
         if let Step::Running(Some(write_ms)) = mem::take(&mut executor.step)
             && !ran.is_empty()

@@ -65,6 +65,11 @@ pub(super) struct Execution {
 }
 
 impl Execution {
+    /// Returns whether an executor has made this request.
+    pub(super) fn has_asked(&self, id: RequestId) -> bool {
+        self.purposes.contains_key(&id)
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.calls.len() == 0 && self.executors.values().all(executors::Executor::is_idle)
     }

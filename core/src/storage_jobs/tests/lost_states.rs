@@ -11,7 +11,13 @@ use crate::system::{Founder, Members};
 
 fn log(truncated: u64) -> RecoveredLog {
     let group = GroupLog { truncated: (LogIndex(truncated), Term(2)), ..GroupLog::default() };
-    RecoveredLog { next_epoch: 2, groups: [(GROUP, group)].into(), segments: Vec::new(), seals: Vec::new() }
+    RecoveredLog {
+        next_epoch: 2,
+        groups: [(GROUP, group)].into(),
+        segments: Vec::new(),
+        seals: Vec::new(),
+        tails: Vec::new(),
+    }
 }
 
 fn positions(index: u64, voters: &[u64]) -> Positions {

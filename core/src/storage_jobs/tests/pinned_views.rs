@@ -52,7 +52,7 @@ fn a_heavy_view_waits_for_room_or_replaces_an_idle_one_and_a_light_one_does_neit
         view.store = Box::new(Keeping(worker.store().view(), bytes));
         view
     };
-    let mut reader = worker.new_reader().with_pinned_bytes_max(LIMIT_BYTES);
+    let mut reader = worker.new_reader().with_budget_for_views(crate::budget::Budget::of_one(LIMIT_BYTES));
     for _ in 0..2 {
         begin_scan(&mut reader, keeping(LIMIT_BYTES / 2), 0).unwrap();
     }

@@ -80,6 +80,14 @@ impl AccessChange {
             }
         }
     }
+
+    /// Adds a record of an archive. The rights of a grantee begin now, whenever its former cluster gave them.
+    pub fn put_restored(&mut self, read: &Identities, record: Record, now_ms: u64) {
+        if let Some(grantee) = Grantee::of(&record.name()) {
+            self.put(read, Record::GrantTime(GrantTime { grantee, at_ms: now_ms }));
+        }
+        self.put(read, record);
+    }
 }
 
 impl Identities {

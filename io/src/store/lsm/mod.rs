@@ -63,6 +63,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drey_core::internal::Budget;
 use drey_core::internal::{Detail, Outline, StoreMemory, VisitOutline};
 use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
 
@@ -139,6 +140,9 @@ pub struct LsmStore {
     buffer: Buffer,
     /// The memory of the buffer at which it is flushed. It is less than usual on a low disk.
     buffer_bytes_max: usize,
+    /// The memory that the buffers of all handles share, and what this one may take of it.
+    budget: Budget,
+    allowed_bytes: usize,
     /// The time of the first change in the buffer.
     buffer_since: Option<Instant>,
     /// The size of all batches in the buffer, including the changes that were replaced.
@@ -187,10 +191,20 @@ impl LsmStore {
         LsmStore::new(Arc::clone(&self.background), Arc::clone(&self.tree), self.learned.values.share(), self.options)
     }
 
+    /// Like [`LsmStore::handle`], with a buffer that takes only what the other handles leave of `budget`.
+    pub(crate) fn handle_within(&self, budget: Budget) -> LsmStore {
+        let mut handle = self.handle();
+        handle.budget = budget;
+        handle.adapt_buffer();
+        handle
+    }
+
     fn new(background: Arc<Background>, tree: Arc<Tree>, values: ValueCache, options: LsmOptions) -> LsmStore {
         let buffer = Buffer::default();
         LsmStore {
             buffer_bytes_max: tree.space().buffer_bytes(options.buffer_bytes, Arc::strong_count(&background)),
+            budget: Budget::of_one(options.buffer_bytes),
+            allowed_bytes: options.buffer_bytes,
             background,
             tree,
             options,
@@ -236,6 +250,7 @@ impl LsmStore {
             let paced_bytes = (PACED_FLUSH_BYTES_PER_SECOND * since.elapsed().as_secs_f64()) as usize;
             let would_fall_behind = self.buffer.bytes() > paced_bytes.max(tree::BUSY_FLUSH_BYTES);
             self.written_bytes = 0;
+            self.budget.announce(0);
             self.adapt_buffer();
             self.tree.note_flush(&self.buffer);
             let flush = self.flush.insert(self.background.flush(std::mem::take(&mut self.buffer)));
@@ -246,10 +261,11 @@ impl LsmStore {
         Ok(())
     }
 
-    /// Adapts the size of the buffer to the free space, as it was last measured.
+    /// Adapts the size of the buffer to what the other handles leave, and to the free space as it was last measured.
     fn adapt_buffer(&mut self) {
+        self.allowed_bytes = self.options.buffer_bytes.min(self.budget.free_bytes());
         let handles = Arc::strong_count(&self.background);
-        self.buffer_bytes_max = self.tree.space().buffer_bytes(self.options.buffer_bytes, handles);
+        self.buffer_bytes_max = self.tree.space().buffer_bytes(self.allowed_bytes, handles);
     }
 
     /// Waits until the flush in progress has ended, and frees its buffer.
@@ -272,13 +288,12 @@ impl LsmStore {
 
     /// Returns whether the buffer is halfway to a limit at which writes wait for the last flush.
     fn is_half_full(&self) -> bool {
-        self.is_filled_to(2) || self.written_bytes >= self.options.buffer_bytes
+        self.is_filled_to(2) || self.written_bytes >= self.allowed_bytes
     }
 
     /// Returns whether the buffer has this part of its maximum: 1 for all, 2 for a half.
     fn is_filled_to(&self, part: usize) -> bool {
-        part * self.buffer.bytes() >= self.buffer_bytes_max
-            || part * self.buffer.charged_bytes() >= self.options.buffer_bytes
+        part * self.buffer.bytes() >= self.buffer_bytes_max || part * self.buffer.charged_bytes() >= self.allowed_bytes
     }
 }
 
@@ -367,12 +382,17 @@ impl Store for LsmStore {
             self.buffer_since.get_or_insert_with(Instant::now);
         }
         self.churn_bytes += self.buffer.add_batch(writes.changes) as u64;
+        self.budget.announce(self.buffer.bytes());
+        // Other handles may have filled their buffers since this one's last flush.
+        if self.buffer.bytes() > self.budget.equal_share_bytes() {
+            self.adapt_buffer();
+        }
         self.tree.budget().note_use();
         if self.is_half_full() {
             self.flush.iter_mut().for_each(|flush| flush.unthrottle(self.tree.budget()));
         }
         // Writes to a few keys never fill the buffer, but the log grows while a flush hangs.
-        if self.written_bytes >= 2 * self.options.buffer_bytes {
+        if self.written_bytes >= 2 * self.allowed_bytes {
             self.wait_for_flush()?;
         }
         if self.is_filled_to(1) { self.begin_flush() } else { Ok(()) }

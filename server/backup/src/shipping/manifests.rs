@@ -10,6 +10,7 @@ use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_io::internal::{LedGroup, members};
 
+use super::fences::Fences;
 use super::job::{IDLE, Job, RETRY, RETRY_MAX};
 use super::origin;
 use crate::locked;
@@ -32,7 +33,15 @@ impl Job {
     pub(super) fn save_manifests(&self) {
         let mut state: Option<ManifestState> = None;
         let mut is_marked = false;
+        let mut fences = Fences::default();
         while !self.has_stopped() {
+            fences.look_when_due(self);
+            if let Err(error) = fences.write_own(self) {
+                self.report(SYSTEM_GROUP, |progress| &mut progress.log_problem, Some(&error));
+                *locked(&self.manifest_error) = Some(error);
+                thread::sleep(RETRY);
+                continue;
+            }
             let led = locked(&self.led).iter().copied().find(|led| led.group == SYSTEM_GROUP);
             state.take_if(|state| led.is_none_or(|led| led.term != state.term));
             if let Some(led) = led {

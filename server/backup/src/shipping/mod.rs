@@ -3,9 +3,10 @@
 //! One thread follows the setting and the leaders, lets the log keep what is not shipped, and tells the other
 //! members the progress. It never waits for the store. While there is a setting, it has a [`job`] with the
 //! threads that do: those of [`logs`], [`bases`] and [`manifests`]. [`flush`](mod@flush) ships the last writes
-//! before planned work, and [`origin`] recognizes a copied data directory.
+//! before planned work, [`origin`] recognizes a copied data directory, and [`fences`] stop a replaced region.
 
 mod bases;
+mod fences;
 mod flush;
 mod job;
 mod leader;

@@ -8,6 +8,7 @@ use clap::Args;
 use drey_backup::{Place, PublicKeys};
 use drey_client::Code;
 use drey_client::proto::{SetBackupRequest, SetBackupResponse, StatusResponse};
+use drey_core::limits::HISTORY_FOREVER_MS;
 use drey_io::private_files;
 use drey_service::json::backup::BackupView;
 use drey_service::text::duration;
@@ -44,7 +45,15 @@ pub struct KeyArgs {
 }
 
 fn parse_keep_ms(text: &str) -> Result<u64, String> {
-    moment::parse_keep_ms(text).map_err(|_| "write a time of at least 1s, such as 12h or 14d, or forever".to_owned())
+    match moment::parse_keep_ms(text) {
+        Ok(keep_ms @ ..=HISTORY_FOREVER_MS) => Ok(keep_ms),
+        _ => Err("write a time of at least 1s, such as 12h or 14d, or forever".to_owned()),
+    }
+}
+
+/// Nobody compacts a backup, so each of the longest times means `forever`.
+fn format_keep(keep_ms: u64) -> String {
+    moment::format_keep(keep_ms.min(HISTORY_FOREVER_MS))
 }
 
 pub(super) async fn to(context: &mut Context, args: ToArgs) -> Result<(), Failure> {
@@ -104,7 +113,7 @@ pub(super) async fn to(context: &mut Context, args: ToArgs) -> Result<(), Failur
     let mut lines = Vec::new();
     if place.is_some() {
         let encryption = if encrypt_to.is_empty() { "not encrypted" } else { "encrypted" };
-        let keep = moment::format_keep(keep_ms);
+        let keep = format_keep(keep_ms);
         lines.push(format!("the cluster backs itself up to {text}, {encryption}, and keeps {keep}"));
         lines.push(format!("`{}` shows when the first full backup is complete", context.suggest("backup status")));
     } else {
@@ -132,7 +141,7 @@ pub(super) async fn status(context: &mut Context) -> Result<(), Failure> {
         let lines = [
             ("destination", format!("{}{fork}", backup.place)),
             ("interval", if backup.interval_ms == 0 { "-".to_owned() } else { duration::format(backup.interval_ms) }),
-            ("keeps", moment::format_keep(backup.keep_ms)),
+            ("keeps", format_keep(backup.keep_ms)),
             ("encrypted", keys),
             ("verified", verified + &failure.unwrap_or_default()),
             ("earliest", time(backup.earliest_ms)),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
-use drey_client::{Code, Error, Scan};
+use drey_client::{Code, Error, Scan, ScanStream};
 use drey_core::archive;
 use drey_core::name::BucketName;
 use drey_service::json;
@@ -23,6 +23,7 @@ use super::export_rdb::RdbExport;
 use crate::habits::elsewhere::Sought;
 use crate::habits::words;
 use crate::keys::key_path::implied_bucket;
+use crate::keys::scan::{AFTER_LOST_SNAPSHOT, SnapshotOption};
 use crate::output::file::OutputFile;
 use crate::output::progress::Progress;
 use crate::output::{note, shell_word};
@@ -31,6 +32,8 @@ use crate::{Context, Exit, Failure};
 
 /// How often the progress is saved. Before that, the file is synced to disk.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
+/// How often an export to a file begins again after it has lost its snapshot.
+const RESTARTS_MAX: u32 = 3;
 
 /// Arguments of `drey export`.
 #[derive(Debug, Args)]
@@ -45,10 +48,12 @@ pub struct ExportArgs {
     /// Continue where an interrupted export to this file stopped
     ///
     /// An export writes to FILE.new, which replaces FILE at the end. It notes its progress in
-    /// FILE.progress every few seconds. Without that file, the export starts at the beginning. The
-    /// rest comes from a newer snapshot.
+    /// FILE.progress every few seconds. It starts at the beginning without that file, or if the
+    /// bucket has changed and has no history.
     #[arg(long)]
     resume: bool,
+    #[command(flatten)]
+    snapshot: SnapshotOption,
 }
 
 /// The progress of an export.
@@ -59,9 +64,8 @@ struct Checkpoint {
     /// The size of the file up to the last complete row.
     bytes: u64,
     last_key: json::Bytes,
-    /// Whether the rows are in a draft. Earlier versions wrote them to the file itself.
-    #[serde(default)]
-    has_draft: bool,
+    /// The version of the snapshot.
+    version: Option<u64>,
 }
 
 pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<(), Failure> {
@@ -114,13 +118,46 @@ async fn refusal_of_empty_dump(context: &Context, bucket: &str, is_rdb: bool) ->
 
 /// Returns the number of keys in the file.
 async fn export_rows(context: &mut Context, args: ExportArgs, format: RowFormat) -> Result<u64, Failure> {
+    let mut restarts_left = RESTARTS_MAX;
+    loop {
+        if let Some(rows) = attempt(context, &args, format, restarts_left > 0).await? {
+            return Ok(rows);
+        }
+        restarts_left -= 1;
+    }
+}
+
+/// Opens the scan of the rest of an interrupted export. `None`: its snapshot is gone.
+async fn scan_of_rest(
+    context: &Context,
+    scan: Scan,
+    before: &Checkpoint,
+    may_mix: bool,
+) -> Result<Option<ScanStream>, Error> {
+    let bucket = context.client.bucket(&before.bucket);
+    let scan = scan.start([&before.last_key.0[..], b"\0"].concat());
+    let present = bucket.scan(scan.clone()).await?;
+    match before.version {
+        version if may_mix || version == Some(present.version()) => Ok(Some(present)),
+        Some(version) => Ok(bucket.scan(scan.at_version(version)).await.ok()),
+        None => Ok(None),
+    }
+}
+
+/// Returns the number of keys in the file, or `None` if the export must begin again.
+async fn attempt(
+    context: &mut Context,
+    args: &ExportArgs,
+    format: RowFormat,
+    may_restart: bool,
+) -> Result<Option<u64>, Failure> {
     #[derive(Serialize)]
     struct Exported<'a> {
         bucket: &'a str,
         rows: u64,
     }
-    let name = args.bucket.unwrap_or_else(|| implied_bucket().to_owned());
-    let path = args.file;
+    let name = args.bucket.clone().unwrap_or_else(|| implied_bucket().to_owned());
+    let path = args.file.clone();
     let is_stdout = path.as_os_str() == "-";
     let before = if args.resume && !is_stdout { checkpoint::load::<Checkpoint>(&path)? } else { None };
     if let Some(before) = before.as_ref().filter(|before| before.bucket != name) {
@@ -128,27 +165,34 @@ async fn export_rows(context: &mut Context, args: ExportArgs, format: RowFormat)
         let why = format!("it was of bucket `{}`", before.bucket);
         return Err(Failure::usage(&what, &why, "the same command without --resume"));
     }
-    let mut scan = Scan::all().elements();
-    if let Some(before) = &before {
-        scan = scan.start([&before.last_key.0[..], b"\0"].concat());
-    }
     // Start the scan before the file is opened: the bucket may not exist.
-    let stream = context.client.bucket(&name).scan(scan).await;
-    let mut stream = stream.map_err(|error| failed(context, &name, &path, None, &error))?;
+    let scan = Scan::all().elements().consistent(args.snapshot.consistent);
+    let unreadable = |error| failed(context, &name, &path, None, &error);
+    let rest = match &before {
+        Some(before) => {
+            scan_of_rest(context, scan.clone(), before, !args.snapshot.consistent).await.map_err(unreadable)?
+        }
+        None => None,
+    };
+    let (mut stream, before) = match rest {
+        Some(rest) => (rest, before),
+        None => (context.client.bucket(&name).scan(scan).await.map_err(unreadable)?, None),
+    };
 
     let cannot_write = |error: io::Error| Failure::local(&format!("cannot write {}", path.display()), &error);
     let output = match &before {
         None => OutputFile::create(&path),
-        Some(before) if before.has_draft => OutputFile::resume(&path, before.bytes),
-        Some(before) => OutputFile::resume_in_place(&path, before.bytes),
+        Some(before) => OutputFile::resume(&path, before.bytes),
     };
     let output = output.map_err(cannot_write)?;
     if before.is_none() && !is_stdout {
         // The progress of an earlier export does not describe the new draft.
         checkpoint::remove(&path)?;
     }
-    let mut state = before.unwrap_or_else(|| Checkpoint { bucket: name.clone(), ..Checkpoint::default() });
-    state.has_draft = output.is_draft();
+    // The rows of an export that may mix moments are of no version.
+    let version = args.snapshot.consistent.then(|| stream.version());
+    let mut state = Checkpoint { bucket: name.clone(), version, ..before.unwrap_or_default() };
+    let is_draft = output.is_draft();
     let gzip = is_gzip(&path).then(|| GzEncoder::new(Vec::new(), Compression::default()));
     let mut target = Target { output, bytes: state.bytes, gzip };
     if state.bytes == 0 {
@@ -175,7 +219,7 @@ async fn export_rows(context: &mut Context, args: ExportArgs, format: RowFormat)
         target.write(&format.chunk_lines(chunk)?).map_err(cannot_write)?;
         state.last_key = stream.last_key().cloned().map_or(state.last_key, json::Bytes);
         progress.set(state.rows);
-        if !is_stdout && saved.elapsed() >= SAVE_EVERY {
+        if is_draft && saved.elapsed() >= SAVE_EVERY {
             state.bytes = target.sync().map_err(cannot_write)?;
             checkpoint::save(&path, &state)?;
             target.output.keep_draft();
@@ -185,7 +229,11 @@ async fn export_rows(context: &mut Context, args: ExportArgs, format: RowFormat)
     drop(progress);
     state.bytes = target.sync().map_err(cannot_write)?;
     if let Err(error) = outcome {
-        if !is_stdout && state.rows > 0 {
+        if error.code == Code::Compacted && is_draft && may_restart {
+            target.output.discard();
+            return checkpoint::remove(&path).map(|()| None);
+        }
+        if is_draft && state.rows > 0 {
             checkpoint::save(&path, &state)?;
             target.output.keep_draft();
         }
@@ -193,7 +241,7 @@ async fn export_rows(context: &mut Context, args: ExportArgs, format: RowFormat)
     }
     target.output.complete().map_err(cannot_write)?;
     if is_stdout {
-        return Ok(state.rows);
+        return Ok(Some(state.rows));
     }
     checkpoint::remove(&path)?;
     if context.output.is_json() {
@@ -204,7 +252,7 @@ async fn export_rows(context: &mut Context, args: ExportArgs, format: RowFormat)
         let rows = format_quantity(state.rows, "row");
         context.output.line(&format!("exported {rows} of bucket `{name}` in {seconds:.1}s ({rate}/s)"))?;
     }
-    Ok(state.rows)
+    Ok(Some(state.rows))
 }
 
 /// Returns the number of keys in the file.
@@ -290,7 +338,9 @@ pub(super) fn failed(context: &Context, bucket: &str, path: &Path, done: Option<
         Some(rows) => format!("the export of bucket `{bucket}` stopped after {}", format_quantity(rows, "row")),
     };
     Failure::of_call(what, error, |code| {
-        if done.is_some() && path.as_os_str() != "-" {
+        if done.is_some() && code == Code::Compacted {
+            AFTER_LOST_SNAPSHOT.to_owned()
+        } else if done.is_some() && path.as_os_str() != "-" {
             let bucket = shell_word(bucket.as_bytes(), "BUCKET");
             let file = shell_word(path.as_os_str().as_encoded_bytes(), "FILE");
             context.suggest(&format!("export {bucket} {file} --resume"))

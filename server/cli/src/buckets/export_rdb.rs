@@ -137,7 +137,7 @@ impl<'a> RdbExport<'a> {
             file.library(&code).map_err(|error| self.cannot_write(error))?;
         }
         for name in self.buckets.clone() {
-            let chunks = self.context.client.bucket(&name).scan(Scan::all().elements().consistent(true)).await;
+            let chunks = self.context.client.bucket(&name).scan(Scan::all().elements()).await;
             let chunks = chunks.map_err(|error| failed(self.context, &name, self.path, None, &error))?;
             file.database(database_of_bucket(&name).filter(|_| self.takes_all).unwrap_or(0).into())
                 .map_err(|error| self.cannot_write(error))?;

@@ -90,7 +90,7 @@ pub struct CreateArgs {
     /// Approximate limit for all its keys and values: 512KiB, 10GiB, or a number of bytes
     #[arg(long, value_name = "BYTES", value_parser = drey_service::text::size::parse)]
     max_bytes: Option<u64>,
-    /// Keep each change for this time, to read the past and to undo mistakes: 10m, 2h, 7d, or forever
+    /// Keep each change for this time, to read the past and to undo mistakes: 10m, 2h, 7d, forever, or until-compacted by an etcd client
     #[arg(long, value_name = "TIME", value_parser = moment::parse_keep_ms)]
     history: Option<u64>,
     /// Succeed if the bucket exists already

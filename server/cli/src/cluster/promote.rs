@@ -32,17 +32,27 @@ pub(crate) struct PromoteArgs {
     /// The primary region is lost: continue without it, and without the writes that only it has
     #[arg(long)]
     force: bool,
-    /// With --force, also if half of the region or more does not answer; none of those may have been promoted
+    /// With --force, also if a member of the region that does not answer may have been promoted
     #[arg(long, requires = "force")]
     minority: bool,
+    /// With --force, also if this other standby region does not answer; none of its members may have been promoted
+    #[arg(long, value_name = "REGION", requires = "force", value_parser = crate::options::regions::parse)]
+    without_region: Vec<String>,
     /// With --force, do not ask
     #[arg(long, requires = "force")]
     yes: bool,
 }
 
 pub(crate) async fn run(context: &mut Context, args: PromoteArgs) -> Result<(), Failure> {
-    let PromoteArgs { region, all, force, minority, yes } = args;
-    let request = PromoteRequest { region: region.unwrap_or_default(), all, force, minority, member: String::new() };
+    let PromoteArgs { region, all, force, minority, without_region: without_regions, yes } = args;
+    let request = PromoteRequest {
+        region: region.unwrap_or_default(),
+        all,
+        force,
+        minority,
+        without_regions,
+        member: String::new(),
+    };
     if force { forced(context, request, yes).await } else { planned(context, request).await }
 }
 
@@ -220,7 +230,8 @@ fn describe_loss(region: &str, plan: &PromoteResponse) -> Vec<String> {
         lines.push(format!("No answer from {}. Such a member rejoins when it returns.", plan.silent.join(", ")));
     }
     lines.push(
-        "If the former region is only cut off, it serves its own clients meanwhile, and those writes are lost, too."
+        "If the former region is only cut off, it serves its own clients until it reaches this region or the continuous \
+         backup. Those writes are lost, too."
             .into(),
     );
     lines

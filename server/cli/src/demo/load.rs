@@ -228,7 +228,7 @@ impl Writer {
 }
 
 async fn read_all(client: &Client) -> Result<HashMap<String, u64>, Error> {
-    let mut scan = client.with_timeout(4 * TIMEOUT).bucket(BUCKET).scan(Scan::all()).await?;
+    let mut scan = client.with_timeout(4 * TIMEOUT).bucket(BUCKET).scan(Scan::all().consistent(false)).await?;
     let mut found = HashMap::new();
     while let Some(chunk) = scan.next_chunk().await? {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -32,7 +32,7 @@ pub(super) fn describe(bucket: &str) -> String {
 /// cannot use the bucket without a history.
 pub(crate) fn needed_history(bucket: &str) -> Option<&'static str> {
     match bucket {
-        ETCD => Some("forever"),
+        ETCD => Some("until-compacted"),
         CONSUL => Some("1d"),
         _ => None,
     }

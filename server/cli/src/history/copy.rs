@@ -77,6 +77,7 @@ pub(super) async fn copy(context: &mut Context, args: CopyArgs) -> Result<(), Fa
     };
     let outcome = copier.copy_all(range).await;
     let (counts, first_refusal) = (copier.counts(), copier.first_refusal.take());
+    let conflicts = copier.values.conflicts.take_if(|_| args.replace);
     let copied = format_quantity(counts.copied, "key");
     outcome.map_err(|failure| match counts.copied {
         0 => failure,
@@ -95,6 +96,11 @@ pub(super) async fn copy(context: &mut Context, args: CopyArgs) -> Result<(), Fa
         }
     }?;
     context.output.finish()?;
+    if let Some((key, count)) = conflicts {
+        let why =
+            format!("somebody has changed {} meanwhile, such as `{}`", format_quantity(count, "key"), printable(&key));
+        return Err(Failure::new(Exit::ConditionFailed, "some keys were not replaced", why, "the same command"));
+    }
     let Some(why) = first_refusal else { return Ok(()) };
     let what = format!("cannot copy {}", format_quantity(counts.failed, "collection"));
     Err(Failure::new(Exit::Refused, what, why, "drey copy --help"))
@@ -139,7 +145,8 @@ impl Copier<'_> {
                     Some(_) if !args.replace => self.counts.kept += 1,
                     _ if entry.collection.is_some() => self.copy_collection(entry).await?,
                     before => {
-                        let difference = Difference { key: entry.key.clone(), before, after: Some(entry) };
+                        let difference =
+                            Difference { key: entry.key.clone(), before, after: Some(entry), ..Difference::default() };
                         self.values.push(difference).await.map_err(failed)?;
                     }
                 }

@@ -9,7 +9,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 use clap::Args;
-use drey_client::proto::{Entry, KeyRange, Moment};
+use drey_client::proto::{Entry, FlaggedEntry, KeyRange, Moment};
 use drey_client::{Bucket, Error, ReadMode, Scan};
 use drey_core::name::after_prefix;
 use drey_service::internal::kubernetes::Object;
@@ -19,6 +19,7 @@ use drey_service::text::numbers::format_count;
 use serde::Serialize;
 
 use super::{failed, parse_moment, version_at};
+use crate::keys::flags::Flags;
 use crate::keys::object::{self, SecretsOption};
 use crate::keys::scan::{EntryLine, shortened};
 use crate::output::{Output, printable, shell_word};
@@ -61,6 +62,10 @@ pub(crate) struct DiffArgs {
 }
 
 impl Selection {
+    pub(super) fn names_key(&self) -> bool {
+        self.key.is_some()
+    }
+
     fn range(&self) -> Result<KeyRange, Failure> {
         range_of(&self.bucket, self.key.as_ref(), self.prefix.as_ref())
     }
@@ -101,11 +106,14 @@ pub(super) async fn diff(context: &mut Context, args: DiffArgs) -> Result<(), Fa
     Ok(())
 }
 
-/// A key whose value or expiry time differs.
+/// A key whose value, expiry time or flags differ.
+#[derive(Default)]
 pub(super) struct Difference {
     pub key: Bytes,
     pub before: Option<Entry>,
     pub after: Option<Entry>,
+    /// The flags, the lease and the lock of both.
+    pub facts: [FlaggedEntry; 2],
 }
 
 impl Difference {
@@ -115,10 +123,14 @@ impl Difference {
             key: JsonBytes<'a>,
             before: Option<EntryLine<'a>>,
             after: Option<EntryLine<'a>>,
+            /// Those before and after, if they differ.
+            #[serde(skip_serializing_if = "Option::is_none")]
+            flags: Option<[u64; 2]>,
         }
+        let flags = Some(self.facts.each_ref().map(|facts| facts.flags)).filter(|[before, after]| before != after);
         if output.is_json() {
             let [before, after] = [&self.before, &self.after].map(|side| Some(EntryLine::new(side.as_ref()?, false)));
-            return output.json(&Line { key: JsonBytes(&self.key), before, after });
+            return output.json(&Line { key: JsonBytes(&self.key), before, after, flags });
         }
         let both = self.before.as_ref().zip(self.after.as_ref());
         let values = both.map(|(before, after)| [&before.value[..], &after.value[..]]);
@@ -127,14 +139,18 @@ impl Difference {
             Some([before, after]) if !has_object => skipped_bytes(before, after),
             _ => 0,
         };
-        for (sign, entry) in [('-', &self.before), ('+', &self.after)] {
+        for (side, (sign, entry)) in [('-', &self.before), ('+', &self.after)].into_iter().enumerate() {
             let Some(Entry { value, ttl_ms, .. }) = entry else { continue };
             let value = match output.is_terminal() {
                 true => format!("{}{}", if skipped > 0 { "…" } else { "" }, shortened(&value[skipped..])),
                 false => printable(value),
             };
             let expires = expiry_note(*ttl_ms);
-            output.line(&format!("{sign} {}  {value}{expires}", printable(&self.key)))?;
+            let flags = flags
+                .filter(|flags| flags[side] != 0)
+                .map(|flags| format!("  (flags {})", flags[side]))
+                .unwrap_or_default();
+            output.line(&format!("{sign} {}  {value}{expires}{flags}", printable(&self.key)))?;
         }
         match values {
             Some(values) if has_object => object::print_changes(output, values, secrets, FIELDS_SHOWN_MAX),
@@ -154,7 +170,7 @@ pub(super) fn expiry_note(ttl_ms: Option<u64>) -> String {
 
 fn are_equal(one: &Entry, other: &Entry) -> bool {
     let [one_ms, other_ms] = [one, other].map(|entry| entry.ttl_ms.unwrap_or(u64::MAX));
-    one.version == other.version || (one.value == other.value && one_ms.abs_diff(other_ms) < EXPIRY_ERROR_MS)
+    one.value == other.value && one_ms.abs_diff(other_ms) < EXPIRY_ERROR_MS
 }
 
 /// Returns how much of the common beginning of two values must go, so that a line shows where they differ.
@@ -218,6 +234,7 @@ impl Differences {
             fetched: [].into(),
             fetched_at: Instant::now(),
             rest: rest.clone(),
+            flags: Flags::new(rest.clone(), Some(version)),
         });
         Ok(Differences { bucket: context.client.bucket(&selection.bucket), before, after })
     }
@@ -235,8 +252,17 @@ impl Differences {
             };
             let before = self.before.take_if(order.is_le());
             let after = self.after.take_if(order.is_ge());
-            if !before.as_ref().zip(after.as_ref()).is_some_and(|(before, after)| are_equal(before, after)) {
-                return Ok(Some(Difference { key, before, after }));
+            let both = before.as_ref().zip(after.as_ref());
+            if both.is_some_and(|(before, after)| before.version == after.version) {
+                continue;
+            }
+            let unreadable = |error| failed(context, "read", self.bucket.name(), &error);
+            let facts = [
+                self.before.flags.of(&self.bucket, &key).await.map_err(unreadable)?,
+                self.after.flags.of(&self.bucket, &key).await.map_err(unreadable)?,
+            ];
+            if facts[0].flags != facts[1].flags || !both.is_some_and(|(before, after)| are_equal(before, after)) {
+                return Ok(Some(Difference { key, before, after, facts }));
             }
         }
     }
@@ -249,6 +275,7 @@ struct State {
     fetched: VecDeque<Entry>,
     fetched_at: Instant,
     rest: Option<KeyRange>,
+    flags: Flags,
 }
 
 impl State {

@@ -100,7 +100,7 @@ pub(crate) struct HistoryArgs {
     /// At most this many versions; 0 means all
     #[arg(long, value_name = "N", requires = "key")]
     limit: Option<usize>,
-    /// Keep each change of the bucket for this time: 10m, 2h, 7d, or forever
+    /// Keep each change of the bucket for this time: 10m, 2h, 7d, forever, or until-compacted by an etcd client
     #[arg(long, value_name = "TIME", value_parser = moment::parse_keep_ms, conflicts_with = "key")]
     keep: Option<u64>,
     /// Remove the bucket's history, and keep none from now on

@@ -28,6 +28,12 @@ pub(crate) struct RevertArgs {
     /// Show all changes, and write nothing
     #[arg(long)]
     dry_run: bool,
+    /// Also change and delete keys that have a time to live now
+    ///
+    /// Such a key may be a lock, which would get a second holder. Without this option, it is only
+    /// reverted if you name it. A key with a lease of etcd or a lock of Consul always stays.
+    #[arg(long)]
+    expiring: bool,
     /// Do not ask
     #[arg(long, short, conflicts_with = "dry_run")]
     yes: bool,
@@ -43,14 +49,58 @@ struct Summary<'a> {
     to_version: u64,
     #[serde(flatten)]
     counts: Counts,
-    expired: u64,
+    #[serde(flatten)]
+    left_out: LeftOut,
     written: bool,
 }
 
-/// Returns whether the time to live of the earlier value has ended since. A lock or a session must
-/// not come back.
-fn has_expired(difference: &Difference) -> bool {
-    difference.after.as_ref().is_some_and(|entry| entry.ttl_ms == Some(1))
+/// The numbers of the differences that a revert does not write.
+#[derive(Clone, Copy, Default, Serialize)]
+struct LeftOut {
+    expired: u64,
+    held: u64,
+    expiring: u64,
+}
+
+impl LeftOut {
+    /// Counts a difference and returns true, if the revert must leave it out.
+    fn takes(&mut self, difference: &Difference, args: &RevertArgs) -> bool {
+        let Difference { before: present, after: earlier, facts: [now, then], .. } = difference;
+        let may_be_lock = present.as_ref().is_some_and(|entry| entry.ttl_ms.is_some());
+        // Whatever has ended must not come back, nor outlive its holder.
+        let count = if now.is_held {
+            &mut self.held
+        } else if then.ends_with_holder || earlier.as_ref().is_some_and(|entry| entry.ttl_ms == Some(1)) {
+            &mut self.expired
+        } else if may_be_lock && !args.expiring && !args.selection.names_key() {
+            &mut self.expiring
+        } else {
+            return false;
+        };
+        *count += 1;
+        true
+    }
+
+    fn lines(self) -> impl Iterator<Item = String> {
+        let kinds = [
+            (self.expired, "whose earlier value has expired, or had a lease"),
+            (self.held, "that a lease or a lock holds"),
+            (self.expiring, "with a time to live, which may be locks; --expiring includes them"),
+        ];
+        kinds
+            .into_iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, why)| format!("{} {why}", format_quantity(count, "key")))
+    }
+
+    /// Fails if a key that exists keeps a value which the revert would have changed.
+    fn check(self, next: String) -> Result<(), Failure> {
+        let why = LeftOut { expired: 0, ..self }.lines().collect::<Vec<_>>().join("; ");
+        if why.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::new(Exit::ConditionFailed, "some keys were not reverted", format!("left out: {why}"), next))
+    }
 }
 
 pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<(), Failure> {
@@ -58,13 +108,13 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
     let to_version = version_at(context, name, args.to, ReadMode::Linearizable).await?;
     let from_version = version_at(context, name, Moment::now(), ReadMode::Linearizable).await?;
     let differences = |context: &Context| Differences::new(context, &args.selection, from_version, to_version);
-    let (counts, expired) = preview(differences(context)?, context, args.dry_run, args.secrets).await?;
-    let mut summary = Summary { bucket: name, from_version, to_version, counts, expired, written: false };
+    let (counts, left_out) = preview(differences(context)?, context, &args).await?;
+    let mut summary = Summary { bucket: name, from_version, to_version, counts, left_out, written: false };
+    let show_rest = context.suggest(&format!("diff {word} --since {to_version}"));
     if args.dry_run || counts.total() == 0 {
-        return summary.print(
-            &mut context.output,
-            &format!("nothing was written; a revert to version {to_version} means {counts}"),
-        );
+        let text = format!("nothing was written; a revert to version {to_version} means {counts}");
+        summary.print(&mut context.output, &text)?;
+        return if args.dry_run { Ok(()) } else { left_out.check(show_rest) };
     }
     context.output.finish()?;
     let unreadable = |error| failed(context, "read", name, &error);
@@ -87,7 +137,7 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
     }
     let mut writer = Writer::new(context.client.bucket(name), &described, &described);
     writer.flags_of_version = Some(to_version);
-    let written = write_all(&mut writer, context, name, differences(context)?).await;
+    let written = write_all(&mut writer, context, &args, differences(context)?).await;
     summary = Summary { counts: writer.written, written: true, ..summary };
     written.map_err(|failure| {
         let done = format_quantity(writer.written.total(), "key");
@@ -97,14 +147,13 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
     })?;
     let text = format!("reverted to version {to_version}: {}; --to {from_version} undoes this", writer.written);
     summary.print(&mut context.output, &text)?;
-    let Some((key, count)) = writer.conflicts else { return Ok(()) };
+    let Some((key, count)) = writer.conflicts else { return left_out.check(show_rest) };
     let why = format!(
         "somebody has changed or locked {} meanwhile, such as `{}`",
         format_quantity(count, "key"),
         printable(&key)
     );
-    let next = context.suggest(&format!("diff {word} --since {to_version}"));
-    Err(Failure::new(Exit::ConditionFailed, "some keys were not reverted", why, next))
+    Err(Failure::new(Exit::ConditionFailed, "some keys were not reverted", why, show_rest))
 }
 
 /// Returns whether the changes delete all keys of a version, and more than one, as a range may not. The nodes
@@ -126,48 +175,45 @@ impl Summary<'_> {
     }
 }
 
-/// Prints the changes. Returns their numbers, and that of the values that have expired.
+/// Prints the changes. Returns their numbers, and those of the keys that stay as they are.
 async fn preview(
     mut differences: Differences,
     context: &mut Context,
-    shows_all: bool,
-    secrets: SecretsOption,
-) -> Result<(Counts, u64), Failure> {
-    let shown_max = if shows_all || context.output.is_json() { u64::MAX } else { SHOWN_MAX };
-    let (mut counts, mut expired) = (Counts::default(), 0);
+    args: &RevertArgs,
+) -> Result<(Counts, LeftOut), Failure> {
+    let shown_max = if args.dry_run || context.output.is_json() { u64::MAX } else { SHOWN_MAX };
+    let mut counts = Counts::default();
+    let mut left_out = LeftOut::default();
     while let Some(difference) = differences.next(context).await? {
-        if has_expired(&difference) {
-            expired += 1;
+        if left_out.takes(&difference, args) {
             continue;
         }
         counts.add(&difference);
         if counts.total() <= shown_max {
-            difference.print(&mut context.output, secrets)?;
+            difference.print(&mut context.output, args.secrets)?;
         }
     }
     if counts.total() > shown_max {
         let rest = format_quantity(counts.total() - shown_max, "more key");
         context.output.line(&format!("and {rest}, which --dry-run shows"))?;
     }
-    if expired > 0 && !context.output.is_json() {
-        let expired = format_quantity(expired, "key");
-        context
-            .output
-            .line(&format!("not reverted: {expired} whose earlier value has expired; `drey diff` shows which"))?;
+    if !context.output.is_json() {
+        left_out.lines().try_for_each(|line| context.output.line(&format!("not reverted: {line}")))?;
     }
-    Ok((counts, expired))
+    Ok((counts, left_out))
 }
 
 async fn write_all(
     writer: &mut Writer,
     context: &Context,
-    name: &str,
+    args: &RevertArgs,
     mut differences: Differences,
 ) -> Result<(), Failure> {
+    let name = &args.selection.bucket;
     let failed =
         |error| Failure::of_call(format!("cannot revert bucket `{name}`"), &error, |code| context.suggest_for(code));
     while let Some(one) = differences.next(context).await? {
-        if !has_expired(&one) {
+        if !LeftOut::default().takes(&one, args) {
             writer.push(one).await.map_err(failed)?;
         }
     }

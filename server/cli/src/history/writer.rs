@@ -73,7 +73,7 @@ impl Writer {
 
     fn txn(&self, differences: &[Difference]) -> Txn {
         let (mut txn, mut batch) = (Txn::new(), Batch::new());
-        for Difference { key, before, after } in differences {
+        for Difference { key, before, after, .. } in differences {
             txn = txn.when(key.clone(), Condition::version_is(before.as_ref().map_or(0, |entry| entry.version)));
             batch = match after.clone() {
                 None => batch.delete(key.clone()),

@@ -58,7 +58,7 @@ pub(crate) fn element_line(strings: &[Bytes]) -> String {
 /// Scans one key with its elements.
 pub(crate) async fn scan_key(bucket: &Bucket, key: &Bytes, read: ReadMode) -> Result<ScanStream, Error> {
     let range = KeyRange::between(key.clone(), [key, &[0][..]].concat());
-    bucket.scan(Scan::range(range).elements().read(read).consistent(true)).await
+    bucket.scan(Scan::range(range).elements().read(read)).await
 }
 
 /// Prints all elements of a key, from one view. Returns whether it has a collection.

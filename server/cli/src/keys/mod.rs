@@ -5,6 +5,7 @@
 pub(crate) mod collection;
 pub(crate) mod delete;
 pub(crate) mod facts;
+pub(crate) mod flags;
 pub(crate) mod key_path;
 pub(crate) mod lock;
 pub(crate) mod object;

@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
-use clap::Args;
+use clap::{ArgAction, Args};
 use drey_client::proto::{Entry, KeyRange, Moment};
 use drey_client::{Code, Error, ReadMode, Scan};
 use drey_service::json::JsonBytes;
@@ -59,15 +59,27 @@ pub struct ScanArgs {
     /// Read the state at a version, or at a time such as '10m ago'; the bucket must have history
     #[arg(long, value_name = "WHEN", value_parser = history::parse_moment)]
     at: Option<Moment>,
-    /// Fail if one snapshot cannot serve the whole listing
-    ///
-    /// Without this option, a reader that pauses for half a minute gets the other keys from a newer
-    /// snapshot.
-    #[arg(long, alias = "single-view")]
-    consistent: bool,
+    #[command(flatten)]
+    snapshot: SnapshotOption,
     #[command(flatten)]
     version: VersionOption,
 }
+
+/// The option of the commands that read a range of any size.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct SnapshotOption {
+    /// Whether all keys must be of one moment
+    ///
+    /// A node drops a snapshot when it stops, or when the reader pauses for half a minute. With
+    /// --consistent=false, the other keys then come from a newer snapshot.
+    #[arg(long, alias = "single-view", value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1)]
+    #[arg(require_equals = true, default_value_t = true, default_missing_value = "true", hide_possible_values = true)]
+    pub(crate) consistent: bool,
+}
+
+/// What to do about a scan that has lost its snapshot.
+pub(crate) const AFTER_LOST_SNAPSHOT: &str =
+    "the same command into a file, or with --consistent=false if the keys may be of several moments";
 
 /// The option of all listings that gives a watch its beginning.
 #[derive(Clone, Copy, Debug, Args)]
@@ -86,12 +98,12 @@ pub(crate) async fn scan(context: &mut Context, args: ScanArgs) -> Result<(), Fa
     let glob = bytes(args.glob);
     let sought = Sought::Range { range: range.clone(), glob: glob.clone() };
     let scan = Scan::range(range).limit(args.limit).reverse(args.reverse).keys_only(args.keys_only);
-    let mut scan = glob.iter().cloned().fold(scan, Scan::matching).consistent(args.consistent);
+    let mut scan = glob.iter().cloned().fold(scan, Scan::matching).consistent(args.snapshot.consistent);
     if let Some(at) = args.at {
         scan = scan.at_version(history::version_at(context, &bucket, at, ReadMode::Linearizable).await?);
     }
     let printed = if args.count {
-        print_count(context, &bucket, scan, args.version).await
+        print_count(context, &bucket, scan).await
     } else {
         print_entries(context, &bucket, scan, args.keys_only, glob).await
     };
@@ -124,25 +136,12 @@ impl From<io::Error> for Stopped {
     }
 }
 
-async fn print_count(
-    context: &mut Context,
-    bucket: &str,
-    scan: Scan,
-    option: VersionOption,
-) -> Result<Printed, Stopped> {
-    // A count tells no version, so a read before it does.
-    let version = if option.show_version { version_before(context, bucket, &scan).await? } else { None };
-    let count = context.client.bucket(bucket).count(scan).await?;
+async fn print_count(context: &mut Context, bucket: &str, scan: Scan) -> Result<Printed, Stopped> {
+    let (count, version) = context.client.bucket(bucket).count_with_version(scan).await?;
     // As with `get`, a script gets the plain result.
     let line = if context.output.is_json_explicit() { format!("{{\"count\":{count}}}") } else { count.to_string() };
     context.output.line(&line)?;
-    Ok(Printed { has_keys: count > 0, version })
-}
-
-/// Returns the version at which a scan would read now.
-async fn version_before(context: &Context, bucket: &str, scan: &Scan) -> Result<Option<u64>, Error> {
-    let mut stream = context.client.bucket(bucket).scan(scan.clone().limit(1).keys_only(true)).await?;
-    Ok(stream.next_chunk().await?.map(|chunk| chunk.version))
+    Ok(Printed { has_keys: count > 0, version: Some(version) })
 }
 
 async fn print_entries(
@@ -227,7 +226,10 @@ fn scan_failed(context: &Context, bucket: &str, error: &Error) -> Failure {
         let key_path = KeyPath { bucket: bucket.to_owned(), key: Bytes::new() };
         return key_path.failed(context, "scan", error);
     }
-    Failure::of_call(format!("cannot scan bucket `{bucket}`"), error, |code| context.suggest_for(code))
+    Failure::of_call(format!("cannot scan bucket `{bucket}`"), error, |code| match code {
+        Code::Compacted if error.message.starts_with("the scan ended") => AFTER_LOST_SNAPSHOT.to_owned(),
+        code => context.suggest_for(code),
+    })
 }
 
 /// An entry in JSON.

@@ -21,7 +21,7 @@ use crate::manage::ManageCommand;
 use crate::output::note;
 use crate::version;
 use crate::{BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs};
-use drey_service::internal::FINDING_KINDS;
+use drey_service::internal::finding_kinds;
 
 /// The start of clap's own hint, which is replaced by a command to try.
 const HINT: &str = "For more information, try";
@@ -125,7 +125,7 @@ pub(crate) fn definition() -> Command {
     let strict = strict.help("Like --check, and also exit with 3 if there is a finding");
     let except = Arg::new("except").long("except").value_name("KIND").requires("strict").help_heading(None);
     let except =
-        except.action(ArgAction::Append).value_delimiter(',').value_parser(FINDING_KINDS).hide_possible_values(true);
+        except.action(ArgAction::Append).value_delimiter(',').value_parser(finding_kinds()).hide_possible_values(true);
     let except = except.help("A kind of finding that --strict accepts, such as no_backup; can be repeated");
     let can_stop = Arg::new("can-stop").long("can-stop").value_name("NAME").help_heading(None);
     let can_stop = can_stop.conflicts_with_all(["check", "strict"]);

@@ -54,11 +54,6 @@ impl OutputFile {
         Ok(OutputFile { file: open_at(&draft.path, bytes)?, draft: Some(draft) })
     }
 
-    /// Continues a file that was begun without a draft.
-    pub(crate) fn resume_in_place(path: &Path, bytes: u64) -> io::Result<OutputFile> {
-        Ok(OutputFile { file: open_at(path, bytes)?, draft: None })
-    }
-
     pub(crate) fn is_draft(&self) -> bool {
         self.draft.is_some()
     }

@@ -256,9 +256,11 @@ impl Client {
     }
 
     #[doc(hidden)]
-    pub async fn claim_promotion(&self, member: &str) -> Result<(), Error> {
-        let request = crate::proto::ClaimPromotionRequest { member: member.to_owned() };
-        self.call(Kind::LocalRead, None, request).await.map(drop)
+    pub async fn claim_promotion(
+        &self,
+        request: crate::proto::ClaimPromotionRequest,
+    ) -> Result<crate::proto::ClaimPromotionResponse, Error> {
+        self.call(Kind::LocalRead, None, request).await
     }
 
     /// Tells the node that serves the call to read its configuration file again. Returns the

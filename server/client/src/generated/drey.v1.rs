@@ -396,7 +396,7 @@ pub struct TxnRequest {
     #[prost(bool, tag = "6")]
     pub copies_default_ttls: bool,
     /// For a revert: the keys that `success` puts then get the flags of Consul's API that they had at
-    /// this version. The comparisons fail if `success` would change a key that a session has locked.
+    /// this version. The comparisons fail if `success` would change a key that has a lease or a lock.
     #[prost(uint64, optional, tag = "7")]
     pub flags_of_version: ::core::option::Option<u64>,
 }
@@ -734,7 +734,8 @@ pub struct History {
     #[prost(uint64, tag = "6")]
     pub bytes: u64,
 }
-/// Needs either `keep_ms`, from a second to 100 years, or `remove`.
+/// Needs either `keep_ms`, from a second to 100 years, or `remove`. Exactly 100 years, the time of a new keyspace, means
+/// "until compacted": with any other time, the compaction of an etcd client only hides changes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetHistoryRequest {
     #[prost(string, tag = "1")]
@@ -970,6 +971,12 @@ pub struct FlaggedEntry {
     pub value: ::prost::bytes::Bytes,
     #[prost(uint64, tag = "3")]
     pub flags: u64,
+    /// In a scan: a lease of etcd's API, or a session of Consul's, holds the key.
+    #[prost(bool, tag = "4")]
+    pub is_held: bool,
+    /// In a scan: the key is deleted when that lease or session ends.
+    #[prost(bool, tag = "5")]
+    pub ends_with_holder: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PutWithFlagsRequest {
@@ -988,13 +995,19 @@ pub struct ScanFlagsRequest {
     pub start: ::prost::bytes::Bytes,
     #[prost(bytes = "bytes", optional, tag = "3")]
     pub end: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(uint64, optional, tag = "4")]
+    pub at_version: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ScanFlagsResponse {
     #[prost(message, repeated, tag = "1")]
     pub entries: ::prost::alloc::vec::Vec<FlaggedEntry>,
+    /// The start of the next page.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub next: ::core::option::Option<::prost::bytes::Bytes>,
+    /// That of the request. A node before 0.1.6 ignores it there, and leaves it out.
+    #[prost(uint64, optional, tag = "3")]
+    pub at_version: ::core::option::Option<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BucketImport {
@@ -1330,9 +1343,12 @@ pub struct PromoteRequest {
     /// With `force`: the member that continues. Without a name, the call changes nothing, and only proposes one.
     #[prost(string, tag = "4")]
     pub member: ::prost::alloc::string::String,
-    /// With `force`: also if half of the region or more does not answer. If one of those was promoted, two clusters serve.
+    /// With `force`: also if a member of the region that does not answer may have been promoted.
     #[prost(bool, tag = "5")]
     pub minority: bool,
+    /// With `force`: the other standby regions that need not answer. None of their members may have been promoted.
+    #[prost(string, repeated, tag = "6")]
+    pub without_regions: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct PromoteResponse {
@@ -1366,9 +1382,22 @@ pub struct ClaimPromotionRequest {
     /// The member that is about to be promoted by force.
     #[prost(string, tag = "1")]
     pub member: ::prost::alloc::string::String,
+    /// The number of its attempt. With 0, the call changes nothing.
+    #[prost(uint64, tag = "2")]
+    pub ballot: u64,
+    /// Whether the node votes for the member. Otherwise it only promises to ignore lower ballots.
+    #[prost(bool, tag = "3")]
+    pub vote: bool,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct ClaimPromotionResponse {}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ClaimPromotionResponse {
+    /// The highest ballot that the node has promised.
+    #[prost(uint64, tag = "1")]
+    pub ballot: u64,
+    /// The member for which it has voted last. Empty if there is none.
+    #[prost(string, tag = "2")]
+    pub voted_for: ::prost::alloc::string::String,
+}
 /// A Raft group, as the node that answers sees it.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GroupStatus {
@@ -1560,6 +1589,11 @@ pub struct Finding {
     /// It is about a precaution, and nothing fails.
     #[prost(bool, tag = "8")]
     pub is_notice: bool,
+    /// The limit that stops writes, if the finding is about one, and whether it does so already.
+    #[prost(string, tag = "9")]
+    pub limit: ::prost::alloc::string::String,
+    #[prost(bool, tag = "10")]
+    pub is_limit_reached: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetBackupRequest {
@@ -3369,7 +3403,7 @@ pub mod buckets_client {
                 .insert(GrpcMethod::new("drey.v1.Buckets", "PutWithFlags"));
             self.inner.unary(req, path, codec).await
         }
-        /// Reads a page of the keys whose flags are not 0, without their values.
+        /// Reads a page of the keys that have flags, a lease or a lock, without their values.
         pub async fn scan_flags(
             &mut self,
             request: impl tonic::IntoRequest<super::ScanFlagsRequest>,
@@ -3665,7 +3699,7 @@ pub mod cluster_client {
             req.extensions_mut().insert(GrpcMethod::new("drey.v1.Cluster", "Promote"));
             self.inner.unary(req, path, codec).await
         }
-        /// Members call this on each other, so that of two forced promotions at once only one proceeds.
+        /// Members call this on each other, to vote on the member that a forced promotion continues with.
         pub async fn claim_promotion(
             &mut self,
             request: impl tonic::IntoRequest<super::ClaimPromotionRequest>,

@@ -1175,7 +1175,7 @@ pub mod buckets_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Reads a page of the keys whose flags are not 0, without their values.
+        /// Reads a page of the keys that have flags, a lease or a lock, without their values.
         async fn scan_flags(
             &self,
             request: tonic::Request<::drey_client::proto::ScanFlagsRequest>,
@@ -2022,7 +2022,7 @@ pub mod cluster_server {
         > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Members call this on each other, so that of two forced promotions at once only one proceeds.
+        /// Members call this on each other, to vote on the member that a forced promotion continues with.
         async fn claim_promotion(
             &self,
             request: tonic::Request<::drey_client::proto::ClaimPromotionRequest>,

@@ -22,6 +22,7 @@ mod hyperloglog;
 mod inspection;
 mod invocation;
 mod keys;
+mod long_double;
 mod numbers;
 mod on_view;
 mod options;

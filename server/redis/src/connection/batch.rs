@@ -9,12 +9,12 @@
 //! two parts.
 
 use bytes::Bytes;
+use drey_core::Error;
 use drey_core::internal::access::Buckets;
 use drey_core::internal::{Command as CoreCommand, Entry, Reply, Write};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Condition, OpResult, ReadMode, WriteId};
-use drey_core::{Error, Version};
 use drey_service::Backend;
 use drey_service::internal::{kv, wrong_reply};
 use drey_service::{Call, buckets};
@@ -23,6 +23,7 @@ use super::operations;
 use super::pops::UnsentPops;
 use super::subscriptions::publish::publish_of_script;
 use super::task;
+use super::transaction::WatchedKey;
 use crate::commands::{Action, Command, Direct, Invocation, Outcome, key};
 use crate::databases::{is_numbered, is_unwritten};
 use crate::lookups;
@@ -39,7 +40,9 @@ pub(crate) struct Batch<'a> {
     pub protocol: Protocol,
     pub invocations: &'a [Invocation<'a>],
     /// The watched keys of a transaction. None in a pipeline.
-    pub watched: Option<&'a [(Key, Version)]>,
+    pub watched: Option<&'a [WatchedKey]>,
+    /// Whether it has the commands of several transactions, which only a bucket without history may run as one.
+    pub is_merged: bool,
     /// None if the elements of its pops never go back.
     pub unsent_pops: Option<&'a UnsentPops>,
     /// Whether it is the first transaction after a pop, in which workers note their jobs.
@@ -123,6 +126,8 @@ async fn try_atomically(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<Valu
         if let Some(replies) = read(call, batch).await? {
             return Ok(Some(replies));
         }
+    } else if batch.is_merged || watched.iter().any(|watched| watched.mark != 0) {
+        // Only the executor knows the marks, and whether the bucket has a history by now.
     } else if let Some(program) = operations::program_of(call, batch) {
         match operations::execute(call, batch, program).await {
             // The first operation was refused, and only its command knows the reply or the exceptions for workers.
@@ -253,7 +258,7 @@ fn plan(batch: Batch<'_>) -> Option<Planned> {
             }
         }
     }
-    direct.compare.extend(watched.iter().map(|(key, version)| (key.clone(), Condition::VersionIs(*version))));
+    direct.compare.extend(watched.iter().map(|watched| (watched.key.clone(), Condition::VersionIs(watched.version))));
     Some(Planned { direct, outcomes })
 }
 

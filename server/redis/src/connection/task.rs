@@ -4,13 +4,13 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::internal::Cost;
 use drey_core::internal::small_limits;
 use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::system::Permission;
+use drey_core::{Error, Version};
 use drey_io::Extension;
 use drey_service::internal::AuditedWrite;
 use drey_service::internal::reserve_oversized;
@@ -18,8 +18,9 @@ use drey_service::internal::{USUAL_BYTES_MAX, script_time_limit};
 use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 
-use super::batch::Batch;
+use super::batch::{Batch, in_bucket};
 use super::pops::{self, Popped, UnsentPops};
+use super::transaction::WatchedKey;
 use crate::access;
 use crate::commands::{Action, Invocation, Wait, key};
 use crate::interpreter::{extra_time, script};
@@ -73,6 +74,36 @@ pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<
     encoded.replies_in(report)
 }
 
+/// Asks the executor for the marks of keys that did not exist a moment ago, and for their versions by now.
+pub(super) async fn begin_watch(call: &Call, bucket: &BucketName, keys: &mut [WatchedKey]) -> Result<(), Error> {
+    let watched = Some(&*keys);
+    let batch = Batch {
+        bucket,
+        protocol: Protocol::Resp2,
+        invocations: &[],
+        watched,
+        is_merged: false,
+        unsent_pops: None,
+        follows_pop: false,
+    };
+    let program = Program { begins_watch: true, ..prepare(call, batch).await?.0 };
+    let mut encoded = Encoded::new(call, batch, program, Vec::new()).await?;
+    let report = match in_bucket(call, bucket, async || encoded.complete(call, bucket, None, None).await).await {
+        // The client may not create its database, so its transaction cannot write there either.
+        Err(error) if matches!(error.plain(), Error::PermissionDenied(_)) => return Ok(()),
+        report => report?,
+    };
+    for (watched, found) in keys.iter_mut().zip(report.watched) {
+        watched.version = Version(found.version);
+        watched.mark = found.mark;
+    }
+    Ok(())
+}
+
+fn watch_of(WatchedKey { key, version, mark }: &WatchedKey) -> Watch {
+    Watch { key: key.as_bytes().clone(), version: version.0, mark: *mark }
+}
+
 /// Returns where the pops of a batch are kept, if it has any.
 fn unsent_pops_of(batch: Batch<'_>) -> Option<&UnsentPops> {
     if batch.invocations.iter().any(|invocation| invocation.command.is_pop()) { batch.unsent_pops } else { None }
@@ -114,7 +145,8 @@ async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>),
     let lines = batch.invocations.iter().map(|invocation| line_of(call, batch, invocation, &mut sources));
     let program = Program {
         lines: lines.collect::<Result<_, _>>()?,
-        watched: watched.map(|(key, version)| Watch { key: key.as_bytes().clone(), version: version.0 }).collect(),
+        watched: watched.map(watch_of).collect(),
+        is_merged: batch.is_merged,
         is_transaction: batch.watched.is_some(),
         is_resp3: batch.protocol == Protocol::Resp3,
         read_denial: denial(Permission::Read),

@@ -33,6 +33,8 @@ fn memory_of(string: &Bytes) -> usize {
 pub(crate) struct Transaction {
     /// Whether a command was invalid. Then none of the commands will run.
     pub is_broken: bool,
+    /// Whether it has the commands of several `MULTI` blocks.
+    pub is_merged: bool,
     commands: Vec<(&'static Command, Vec<Bytes>)>,
     bytes: usize,
     pub memory: TransactionMemory,
@@ -109,11 +111,21 @@ impl Transaction {
     }
 }
 
+/// A key that `EXEC` compares.
+#[derive(Debug)]
+pub(crate) struct WatchedKey {
+    pub key: Key,
+    /// Its version at `WATCH`, or 0 if it did not exist.
+    pub version: Version,
+    /// In the second case, what the executor has given it, or 0.
+    pub mark: u64,
+}
+
 /// Keys that `EXEC` compares, with their versions.
 #[derive(Debug, Default)]
 pub(crate) struct Watched {
     bucket: Option<BucketName>,
-    keys: Vec<(Key, Version)>,
+    keys: Vec<WatchedKey>,
     /// The same keys, to find them.
     names: BTreeSet<Key>,
     bytes: usize,
@@ -140,7 +152,7 @@ impl Watched {
     }
 
     /// Returns the keys that `EXEC` must compare in this bucket.
-    pub(crate) fn for_exec(&self, bucket: &BucketName) -> Result<&[(Key, Version)], Refusal> {
+    pub(crate) fn for_exec(&self, bucket: &BucketName) -> Result<&[WatchedKey], Refusal> {
         if self.has_failed {
             return Err(Refusal::new("EXECABORT Transaction discarded because WATCH has failed."));
         }
@@ -153,11 +165,11 @@ impl Watched {
         &mut self,
         client: &Client,
         bucket: &BucketName,
-        found: impl Iterator<Item = (Key, Version)>,
+        found: impl Iterator<Item = WatchedKey>,
     ) -> Result<(), Refusal> {
         self.check_bucket(bucket)?;
         self.bucket = Some(bucket.clone());
-        for (key, version) in found {
+        for WatchedKey { key, version, mark } in found {
             // Copy the key, because the buffer in which it arrived is much larger.
             let key = Key::new(Bytes::copy_from_slice(key.as_bytes()))?;
             if self.names.insert(key.clone()) {
@@ -168,7 +180,7 @@ impl Watched {
                         .grow_to(self.memory_bytes)?;
                 }
                 self.bytes += key.as_bytes().len();
-                self.keys.push((key, version));
+                self.keys.push(WatchedKey { key, version, mark });
             }
         }
         if self.bytes > WATCHED_BYTES_MAX { Err(too_many_watched()) } else { Watched::check_count(self.keys.len()) }

@@ -131,9 +131,16 @@ fn run(
         false => TimeLimit { subject: "command", began, max: RUN_MAX },
     };
     time_limit.apply();
-    for Watch { key, version } in &program.watched {
+    if program.begins_watch {
+        return begin_watch(program, view).map(Ending::Done);
+    }
+    if program.is_merged && view.has_history() {
+        return Err(Error::Refused("each transaction needs its own version in the history".to_owned()));
+    }
+    for Watch { key, version, mark } in &program.watched {
         time_limit.check()?;
-        if view.current_version(&Key::new(key.clone())?) != Ok(Version(*version)) {
+        let key = Key::new(key.clone())?;
+        if view.current_version(&key) != Ok(Version(*version)) || (*mark != 0 && !view.has_mark(&key, *mark)) {
             return Ok(Ending::Done(Report { has_watched_changed: true, ..Report::default() }));
         }
     }
@@ -205,6 +212,20 @@ fn run(
         ..Report::default()
     };
     Ok(if is_at_limit { Ending::AtLimit(report) } else { Ending::Done(report) })
+}
+
+/// Returns the versions and marks with which `EXEC` compares the watched keys.
+fn begin_watch(program: &Program, view: &mut Overlay) -> Result<Report, Error> {
+    let mut watched = Vec::with_capacity(program.watched.len());
+    for watch in &program.watched {
+        let key = Key::new(watch.key.clone())?;
+        // The mark comes first, so that no write falls between the two.
+        let mark = view.mark(&key);
+        // After a failed read, the round knows why, and fails the task.
+        let version = view.current_version(&key).unwrap_or_default().0;
+        watched.push(Watch { key: Bytes::new(), version, mark: if version == 0 { mark } else { 0 } });
+    }
+    Ok(Report { watched, ..Report::default() })
 }
 
 /// Runs a command or a script, which has no effects if it is refused. An error that a script raises

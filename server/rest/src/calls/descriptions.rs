@@ -3,11 +3,14 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use drey_client::proto::{FlaggedEntry, ScanFlagsRequest};
 use drey_core::internal::Entry;
 use drey_core::operation::{self, ChangeKind};
 use drey_core::{Error, Version};
 use drey_service::internal::kubernetes::{Field, Object, Secrets};
-use drey_service::internal::{JsonFacts, facts, kv};
+use drey_service::internal::scan::range;
+use drey_service::internal::{JsonFacts, consul, facts, kv};
+use drey_service::json::values::JsonData;
 use drey_service::{Call, history, large_json};
 use schemars::JsonSchema;
 use serde::de::IgnoredAny;
@@ -18,7 +21,7 @@ use crate::answer::{Json, WithData};
 use crate::refusal::Refusal;
 use crate::request::Input;
 use crate::routes::calls;
-use crate::values::PathKey;
+use crate::values::{Cursor, PathKey, RawBytes};
 
 calls! {
     /// Returns the type and the size of each of some keys, without their values.
@@ -27,6 +30,8 @@ calls! {
     GetObject: GET "/v1/buckets/{bucket}/object" => object;
     /// Returns what the APIs of etcd, Consul and Redis have stored with a key. A missing key has no facts.
     GetFacts: GET "/v1/buckets/{bucket}/facts" => facts_of_key;
+    /// Returns a page of the keys that have flags, a lease or a lock. The bucket must have history.
+    GetFlags: GET "/v1/buckets/{bucket}/flags" => flags;
 }
 
 const KEYS_MAX: usize = 100;
@@ -122,6 +127,63 @@ pub(crate) async fn facts_of_key(
 ) -> Result<Json<JsonFacts>, Refusal> {
     let mode = operation::ReadMode::Linearizable;
     Ok(Json(facts::of_key(call, mode, input.path.bucket.0, input.query.key.0).await?.into()))
+}
+
+/// The keys whose flags to read.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(crate) struct FlagsQuery {
+    /// Only keys with this prefix.
+    prefix: Option<RawBytes>,
+    /// Only keys from this one on.
+    start: Option<RawBytes>,
+    /// Only keys before this one.
+    end: Option<RawBytes>,
+    /// The `next` of the previous reply, to continue there.
+    next: Option<Cursor>,
+    /// Reads the state at this version.
+    at_version: Option<u64>,
+}
+
+/// Keys with flags, a lease or a lock, in order.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct FlaggedKeys {
+    entries: Vec<FlaggedKey>,
+    /// If there may be more: the value of the parameter `next` that continues here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    next: Option<Cursor>,
+}
+
+/// A key with flags, a lease or a lock.
+#[derive(Debug, Serialize, JsonSchema)]
+struct FlaggedKey {
+    key: JsonData,
+    /// The flags of Consul's API, in decimal digits.
+    flags: String,
+    /// A lease of etcd's API, or a session of Consul's, holds the key.
+    is_held: bool,
+    /// The key is deleted when that lease or session ends.
+    ends_with_holder: bool,
+}
+
+pub(crate) async fn flags(
+    call: &Call,
+    input: Input<BucketPath, FlagsQuery>,
+) -> Result<WithData<Json<FlaggedKeys>>, Refusal> {
+    let FlagsQuery { prefix, start, end, next, at_version } = input.query;
+    let [prefix, start, end] = [prefix, start, end].map(|bound| bound.map(|RawBytes(bytes)| bytes));
+    let range = range(prefix, start, end)?;
+    let start = range.start.max(next.map(|Cursor(key)| key)).unwrap_or_default();
+    let request = ScanFlagsRequest { bucket: input.path.bucket.0.to_string(), start, end: range.end, at_version };
+    let page = consul::scan_flags(call, request).await?;
+    let bytes = page.entries.iter().map(|entry| entry.key.len()).sum();
+    let flagged = |FlaggedEntry { key, flags, is_held, ends_with_holder, .. }| FlaggedKey {
+        key: JsonData(key),
+        flags: flags.to_string(),
+        is_held,
+        ends_with_holder,
+    };
+    let entries = page.entries.into_iter().map(flagged).collect();
+    Ok(WithData(bytes, Json(FlaggedKeys { entries, next: page.next.map(Cursor) })))
 }
 
 /// The value to decode.

@@ -24,6 +24,11 @@ pub(crate) struct Json {
     /// The first value of the file decides this, and the first row the dialect.
     form: Option<Form>,
     dialect: Option<Dialect>,
+    /// Whether all values of an array are valid base64, although no row has shown a dialect that
+    /// decodes them. `None`: all were empty so far.
+    are_all_base64: Option<bool>,
+    /// Whether the last object around rows says that its source has further ones.
+    has_more: bool,
     flags: u64,
     array: Option<Open>,
     object: Option<Open>,
@@ -69,7 +74,18 @@ impl Json {
             _ => None,
         };
         let form = (options.format == Some(Format::Object)).then_some(Form::Object);
-        Json { options: options.clone(), form, dialect, flags: 0, array: None, object: None, members: VecDeque::new() }
+        let are_all_base64 = dialect.map(|_| false);
+        Json {
+            options: options.clone(),
+            form,
+            dialect,
+            are_all_base64,
+            has_more: false,
+            flags: 0,
+            array: None,
+            object: None,
+            members: VecDeque::new(),
+        }
     }
 
     fn read_row(&mut self, text: &mut Text, notes: &mut Notes) -> Result<Row, Error> {
@@ -79,6 +95,9 @@ impl Json {
 
     fn row_of(&mut self, fields: &Fields, text: &Text, notes: &mut Notes) -> Result<Row, Error> {
         let dialect = *self.dialect.get_or_insert_with(|| fields.dialect());
+        if dialect == Dialect::Plain && self.array.is_some() && self.are_all_base64 != Some(false) {
+            self.check_for_base64(fields, text)?;
+        }
         if dialect == Dialect::Consul && self.options.keeps_flags {
             let flags =
                 fields.get("flags").map(|json| json.trim_matches('"')).filter(|text| !["null", ""].contains(text));
@@ -87,6 +106,20 @@ impl Json {
             self.flags = flags.map_err(|_| text.error("the flags are not a whole number of 64 bits"))?;
         }
         fields.row(dialect, &self.options, text, notes)
+    }
+
+    /// Fails if a row may as well be Consul's, which needs no flags, and something speaks for that.
+    fn check_for_base64(&mut self, fields: &Fields, text: &Text) -> Result<(), Error> {
+        let Some(is_base64) = fields.is_value_base64() else { return Ok(()) };
+        let is_possible = is_base64 && fields.has_only_fields_of_consul();
+        self.are_all_base64 = Some(is_possible);
+        if is_possible && (self.options.is_for_consul || fields.dialect() == Dialect::Consul) {
+            let why = "the values may be base64, as `consul kv import` reads them, or plain text";
+            return Err(text
+                .error(why)
+                .advise("--format consul to decode them, or --format rows to store them as they are"));
+        }
+        Ok(())
     }
 
     /// Reads the first object until its form is clear. Returns its row if it is one.
@@ -160,9 +193,19 @@ impl Json {
         Ok(!is_in_row && items.trim_ascii_start().starts_with(b"{") && first.and_then(Result::ok).is_some_and(is_row))
     }
 
-    fn note_beside_rows(&self, Member { name, json, .. }: &Member, notes: &mut Notes) {
-        if (name == "more" && json.get() == "true") || name == "next" {
-            notes.add("the file says that its source has more keys than it lists");
+    fn conclude(&self, notes: &mut Notes) {
+        if self.has_more {
+            notes.lose("the file says that its source has more keys than it lists", 0);
+        }
+        if self.are_all_base64 == Some(true) {
+            notes.add("all values are valid base64, and stay as they are written; --format consul decodes them");
+        }
+    }
+
+    fn note_beside_rows(&mut self, Member { name, json, .. }: &Member, notes: &mut Notes) {
+        if (name == "more" && json.get() == "true") || (name == "next" && !["null", "\"\""].contains(&json.get())) {
+            // Replies can follow each other, and then only the last one tells.
+            self.has_more = true;
         } else if self.dialect != Some(Dialect::Etcd) {
             notes.add(&format!("ignored {} beside the rows; --format object makes each name a key", quoted(name)));
         }
@@ -211,9 +254,15 @@ impl Parser for Json {
                 }
             } else {
                 match (text.skip_to_row(COMMENTS)?, self.form) {
-                    (None, _) => return Ok(None),
+                    (None, _) => {
+                        self.conclude(notes);
+                        return Ok(None);
+                    }
                     (Some(b','), Some(Form::Lines)) => text.consume(1),
-                    (Some(b'{'), Some(Form::Wrapped | Form::Object)) => self.object = Some(Open::enter(text, b'}')),
+                    (Some(b'{'), Some(Form::Wrapped | Form::Object)) => {
+                        self.object = Some(Open::enter(text, b'}'));
+                        self.has_more = false;
+                    }
                     (Some(_), Some(Form::Wrapped | Form::Object)) => return Err(text.error("expected an object")),
                     (Some(b'['), None) if is_row_in_brackets(text.peek()?) => self.form = Some(Form::Lines),
                     (Some(b'['), None | Some(Form::Array)) => {

@@ -39,11 +39,24 @@ impl Fields<'_> {
             self.get("flags").is_some_and(|flags| flags == "null" || flags.trim_matches('"').parse::<f64>().is_ok());
         if self.get("create_revision").and(self.get("mod_revision")).is_some() {
             Dialect::Etcd
-        } else if has_flags && self.0.iter().all(|(name, _)| OF_CONSUL.iter().any(|known| is_same(name, known))) {
+        } else if has_flags && self.has_only_fields_of_consul() {
             Dialect::Consul
         } else {
             Dialect::Plain
         }
+    }
+
+    pub(super) fn has_only_fields_of_consul(&self) -> bool {
+        self.0.iter().all(|(name, _)| OF_CONSUL.iter().any(|known| is_same(name, known)))
+    }
+
+    /// Returns whether Consul and etcd would accept the value. `None`: it is empty for all readers.
+    pub(super) fn is_value_base64(&self) -> Option<bool> {
+        let is_base64 = |json: &str| {
+            serde_json::from_str::<Option<String>>(json)
+                .is_ok_and(|text| fields::from_base64(text.unwrap_or_default().as_bytes()).is_ok())
+        };
+        self.get("value").filter(|json| *json != "\"\"").map(is_base64)
     }
 
     pub(super) fn has(&self, role: Role, options: &Options) -> bool {
@@ -80,6 +93,9 @@ impl Fields<'_> {
                 }
                 Role::Other => {
                     note_ignored(dialect, name, json, notes);
+                    if fields::is_expiry(name) && self.get("ttl_ms").is_none_or(|ttl| ttl == "null") {
+                        fields::lose_expiry(name, json.get().trim_matches('"').as_bytes(), notes);
+                    }
                     continue;
                 }
             };
@@ -105,7 +121,7 @@ impl Fields<'_> {
             key => bytes_of(key, text)?,
         };
         if dialect == Dialect::Consul && String::from_utf8_lossy(&key).contains(char::REPLACEMENT_CHARACTER) {
-            notes.count(
+            notes.lose(
                 "keys with U+FFFD, which Consul writes for bytes that are not UTF-8, so that keys can coincide",
                 1,
             );
@@ -126,11 +142,18 @@ impl Fields<'_> {
 }
 
 fn note_ignored(dialect: Dialect, name: &str, json: &RawValue, notes: &mut Notes) {
-    let is_set = |field| is_same(name, field) && !["0", "\"\"", "\"default\""].contains(&json.get());
-    if dialect == Dialect::Etcd && is_set("lease") {
-        notes.count("keys whose lease is not copied, because the export lacks its time", 1);
-    } else if dialect == Dialect::Plain || ["flags", "namespace", "partition", "session"].into_iter().any(is_set) {
-        notes.count(&format!("rows with the ignored field {}", quoted(name)), 1);
+    let is_set =
+        |field| is_same(name, field) && !["0", "0.0", "null", "\"\"", "\"0\"", "\"default\""].contains(&json.get());
+    match dialect {
+        Dialect::Etcd if is_set("lease") => {
+            notes.lose("keys that would never expire, because the export lacks the time of their lease", 1);
+        }
+        Dialect::Consul if is_set("session") => notes.lose("keys that arrive without the session that holds them", 1),
+        Dialect::Consul if is_set("flags") => notes.lose("keys with flags, which only a bucket with history keeps", 1),
+        _ if dialect == Dialect::Plain || is_set("namespace") || is_set("partition") => {
+            notes.count(&format!("rows with the ignored field {}", quoted(name)), 1);
+        }
+        _ => {}
     }
 }
 

@@ -19,6 +19,8 @@ pub(crate) struct Table {
     columns: Columns,
     /// The names in the header. They are empty if there is none.
     names: Vec<String>,
+    /// The places of the ignored columns that seem to have an expiry.
+    expiries: Vec<usize>,
 }
 
 pub(crate) fn has_header(head: &[u8], options: &Options) -> bool {
@@ -55,7 +57,9 @@ impl Table {
         if !ignored.is_empty() {
             notes.add(&format!("ignored columns: {ignored}"));
         }
-        Ok(Table { records: Records::new(header.delimiter, is_padded), columns, names: header.names })
+        let is_expiry = |place: &usize| !columns.has(*place) && fields::is_expiry(&header.names[*place]);
+        let expiries = (0..header.names.len()).filter(is_expiry).collect();
+        Ok(Table { records: Records::new(header.delimiter, is_padded), columns, names: header.names, expiries })
     }
 
     /// Returns whether a record is a row, and not only layout.
@@ -102,6 +106,9 @@ impl Table {
             notes.count("rows that look like the total of a spreadsheet, imported", 1);
         }
         let ttl_ms = ttl.and_then(|ttl| cells.get(ttl)).map_or(Ok(None), |cell| fields::ttl_ms(cell));
+        for &place in self.expiries.iter().filter(|place| **place < cells.len() && ttl_ms == Ok(None)) {
+            fields::lose_expiry(&self.names[place], &cells[place], notes);
+        }
         let (key, value) = (bytes_of(cells[key].clone()), bytes_of(cells.swap_remove(value)));
         let invalid = |why| text.error(why);
         Ok(Row {

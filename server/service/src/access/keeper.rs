@@ -36,6 +36,8 @@ impl Keeper {
                 if rules.is_current() && rules.format() >= FORMAT_WITH_HOMES {
                     refresh::begin_due(&node);
                     store_admissions(&node);
+                    // The key comes first, so that a member can be promoted only once it can sign a fence.
+                    crate::regions::store_key(&node);
                     crate::regions::store_region(&node);
                 }
             }

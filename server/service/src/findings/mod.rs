@@ -10,6 +10,7 @@ mod sample;
 mod standby;
 #[cfg(test)]
 mod tests;
+mod write_limits;
 
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -22,8 +23,10 @@ use drey_io::internal::{LastUses, state_of};
 use drey_io::{NodeHandle, runtime};
 use futures_lite::future::block_on;
 
-pub use rules::FINDING_KINDS;
+pub use rules::finding_kinds;
 use sample::{Sample, Samples};
+pub(crate) use write_limits::WriteLimit;
+pub use write_limits::means_no_space;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -113,7 +116,8 @@ pub(crate) fn omissions(node: &NodeHandle) -> Vec<Omission> {
 pub fn findings_of_cluster<'a>(statuses: impl IntoIterator<Item = &'a StatusResponse>) -> Vec<Finding> {
     let mut all: Vec<&Finding> = statuses.into_iter().flat_map(|status| &status.findings).collect();
     // A newer member may know further kinds.
-    let place = |finding: &Finding| FINDING_KINDS.iter().position(|kind| *kind == finding.kind).unwrap_or(usize::MAX);
+    let kinds = finding_kinds();
+    let place = |finding: &Finding| kinds.iter().position(|kind| *kind == finding.kind).unwrap_or(usize::MAX);
     all.indirect_sort_by_key(|finding| (finding.is_notice, place(finding), &finding.summary, finding.since_ms));
     all.dedup_by_key(|finding| finding.summary.clone());
     all.into_iter().cloned().collect()

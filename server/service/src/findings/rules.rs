@@ -8,13 +8,14 @@ use std::time::Duration;
 use drey_client::proto::Finding;
 use drey_core::internal::sorted::IndirectSort;
 use drey_core::internal::{BucketState, CopyStage, CopyStatus};
-use drey_core::limits::{HISTORY_MS_MAX, HISTORY_PER_BOUND};
-use drey_core::operation::{BucketInfo, GroupStatus};
-use drey_core::{DiskSpaceLevel, GroupId, LogIndex, NodeId};
+use drey_core::limits::HISTORY_FOREVER_MS;
+use drey_core::operation::GroupStatus;
+use drey_core::{GroupId, LogIndex, NodeId};
 use drey_io::Role;
 
 use super::expiries::{certificate_ends, token_ends};
 use super::sample::{Sample, Samples};
+use super::write_limits::WriteLimit;
 use crate::text::duration::format as format_time;
 use crate::text::numbers::{format_bytes, format_count};
 
@@ -23,9 +24,8 @@ type Rule = fn(&Samples) -> Vec<Finding>;
 pub(super) const SLOW_DISK: &str = "slow_disk";
 pub(super) const NO_BACKUP: &str = "no_backup";
 
-/// The most likely causes come first.
-const RULES: [(&str, Rule); 17] = [
-    ("little_disk", little_disk),
+/// The most likely causes come first. The [limits that stop writes](WriteLimit) come before all of them.
+const RULES: [(&str, Rule); 15] = [
     (SLOW_DISK, slow_disk),
     ("little_memory", little_memory),
     ("relayed_link", relayed_links),
@@ -33,7 +33,6 @@ const RULES: [(&str, Rule); 17] = [
     ("stalled_copy", stalled_copies),
     ("lagging_member", lagging_members),
     ("lagging_standby", super::standby::lagging_standby),
-    ("near_quota", buckets_near_quota),
     ("uncompacted_history", uncompacted_histories),
     ("abandoned_import", abandoned_imports),
     ("certificate_ends", certificate_ends),
@@ -44,16 +43,13 @@ const RULES: [(&str, Rule); 17] = [
     ("open_authority", open_authority),
 ];
 
-/// The kinds of findings.
-pub const FINDING_KINDS: [&str; RULES.len()] = {
-    let mut kinds = [""; RULES.len()];
-    let mut place = 0;
-    while place < RULES.len() {
-        kinds[place] = RULES[place].0;
-        place += 1;
-    }
+/// Returns the kinds of findings.
+pub fn finding_kinds() -> Vec<&'static str> {
+    let mut kinds: Vec<_> = WriteLimit::ALL.iter().map(|limit| limit.kind()).collect();
+    kinds.dedup();
+    kinds.extend(RULES.map(|(kind, _)| kind));
     kinds
-};
+}
 
 /// The most findings of one rule. There may be thousands of buckets.
 const FINDINGS_PER_RULE_MAX: usize = 20;
@@ -65,8 +61,6 @@ const PERIOD_MS_MIN: u64 = 5_000;
 const DURATIONS_MIN: u64 = 5;
 /// A sync that takes this long hangs.
 const HANGS_MS: u64 = 5_000;
-/// A full bucket that has evicted nothing for this long refuses writes.
-const EVICTED_WITHIN_MS: u64 = 5_000;
 /// Any disk or link carries this much. The time that it needs for its data is no sign of a fault.
 const BYTES_PER_S_MIN: u64 = 10 << 20;
 /// A member lags if it lacks writes of this age.
@@ -77,20 +71,20 @@ const HISTORY_BYTES_MIN: u64 = 256 << 20;
 const HISTORY_AGE_MS_MIN: u64 = 3_600_000;
 
 pub(super) fn apply(samples: &Samples) -> Vec<Finding> {
-    let of_rule = |(kind, rule): (&'static str, Rule)| {
-        let mut found = rule(samples);
+    let of_kind = |(kind, mut found): (&'static str, Vec<Finding>)| {
         found.indirect_sort_by(|one, other| one.summary.cmp(&other.summary));
         found.dedup_by(|one, other| one.summary == other.summary);
         found.into_iter().take(FINDINGS_PER_RULE_MAX).map(move |finding| Finding { kind: kind.to_owned(), ..finding })
     };
-    RULES.into_iter().flat_map(of_rule).collect()
+    let of_limits = WriteLimit::ALL.iter().map(|limit| (limit.kind(), limit.findings(samples)));
+    of_limits.chain(RULES.into_iter().map(|(kind, rule)| (kind, rule(samples)))).flat_map(of_kind).collect()
 }
 
-fn of_member(member: &str, summary: String, evidence: String, next: impl Into<String>) -> Finding {
+pub(super) fn of_member(member: &str, summary: String, evidence: String, next: impl Into<String>) -> Finding {
     Finding { member: member.to_owned(), summary, evidence, next: next.into(), ..Finding::default() }
 }
 
-fn of_bucket(bucket: &str, summary: String, evidence: String, next: String) -> Finding {
+pub(super) fn of_bucket(bucket: &str, summary: String, evidence: String, next: String) -> Finding {
     Finding { bucket: bucket.to_owned(), summary, evidence, next, ..Finding::default() }
 }
 
@@ -102,20 +96,6 @@ fn roughly(ms: u64) -> String {
 /// Returns the time that the slowest sound disk or link needs for the writes since a sample.
 fn time_for_data(now: &Sample, then: &Sample) -> Duration {
     Duration::from_millis(now.log_bytes().saturating_sub(then.log_bytes()) / (BYTES_PER_S_MIN / 1_000))
-}
-
-fn little_disk(Samples { latest, .. }: &Samples) -> Vec<Finding> {
-    let (name, (space, level)) = (&latest.status.name, latest.status.disk_space);
-    let effect = match level {
-        DiskSpaceLevel::Enough if space.free_bytes / 2 >= space.reserve_bytes => return Vec::new(),
-        DiskSpaceLevel::Enough => "below that, it hands over its groups",
-        DiskSpaceLevel::Low => "writes need a majority of members with enough space",
-        DiskSpaceLevel::Exhausted => "it accepts no data",
-    };
-    let (free, reserve) = (format_bytes(space.free_bytes), format_bytes(space.reserve_bytes));
-    let evidence = format!("{free} are free, and the reserve is {reserve}: {effect}");
-    let next = "enlarge the disk, or delete data: `drey ls` shows the sizes of buckets";
-    vec![of_member(name, format!("{name} has little disk space"), evidence, next)]
 }
 
 fn slow_disk(samples: &Samples) -> Vec<Finding> {
@@ -265,74 +245,11 @@ fn lagging_members(samples: &Samples) -> Vec<Finding> {
     found
 }
 
-/// Each limit at which a bucket refuses writes has a rule here.
-fn buckets_near_quota(samples: &Samples) -> Vec<Finding> {
-    let of_bucket = |bucket| [near_maximum_size(samples, bucket), nearly_full_history(bucket), many_leases(bucket)];
-    samples.latest.buckets.iter().flat_map(of_bucket).flatten().collect()
-}
-
-fn is_near(used: u64, max: u64) -> bool {
-    used >= max - max / 10
-}
-
-fn near_maximum_size(samples: &Samples, state: &BucketState) -> Option<Finding> {
-    let BucketInfo { name, bytes_estimate, max_bytes, .. } = &state.info;
-    let max_bytes = (*max_bytes)?;
-    let is_full = match &state.policy {
-        // A bucket that evicts stays near its maximum by design.
-        Some(policy) if policy.evicts => {
-            let earlier = samples.older_than(EVICTED_WITHIN_MS).next()?;
-            let then = earlier.buckets.iter().find(|bucket| bucket.info.name == *name)?.policy.as_ref()?;
-            then.evicted_keys == policy.evicted_keys && *bytes_estimate >= max_bytes
-        }
-        _ => is_near(*bytes_estimate, max_bytes),
-    };
-    let (size, max) = (format_bytes(*bytes_estimate), format_bytes(max_bytes));
-    let evidence = format!("it has {size} of {max}, at which it refuses writes that add data");
-    let next =
-        format!("delete keys: `drey largest {name}` finds the largest; or raise the limit with `drey update {name}`");
-    is_full.then(|| of_bucket(name.as_str(), format!("bucket {name} is near its maximum size"), evidence, next))
-}
-
-fn nearly_full_history(state: &BucketState) -> Option<Finding> {
-    let name = &state.info.name;
-    let bytes = state.history?.bytes;
-    let max_bytes = state.info.max_bytes?.saturating_mul(HISTORY_PER_BOUND);
-    // One write can add as much as the bucket holds, which is a third of this limit.
-    if state.history_yields || bytes < max_bytes - max_bytes / HISTORY_PER_BOUND {
-        return None;
-    }
-    let evidence = format!(
-        "it has {} of {}, at which the bucket refuses writes that add data",
-        format_bytes(bytes),
-        format_bytes(max_bytes)
-    );
-    let next = format!(
-        "`drey compact {name}` removes old changes, `drey history {name} --keep TIME` keeps fewer, and `drey update \
-         {name}` raises the limit"
-    );
-    Some(of_bucket(name.as_str(), format!("the history of bucket {name} is near its maximum size"), evidence, next))
-}
-
-fn many_leases(state: &BucketState) -> Option<Finding> {
-    let name = &state.info.name;
-    if state.leases == 0 || !is_near(state.leases, state.leases_max) {
-        return None;
-    }
-    let evidence = format!(
-        "it has {} of {}, at which it refuses new ones",
-        format_count(state.leases),
-        format_count(state.leases_max)
-    );
-    let next = "look for a client that creates leases or sessions with long TTLs, and never ends them".to_owned();
-    Some(of_bucket(name.as_str(), format!("bucket {name} is near its limit of leases and sessions"), evidence, next))
-}
-
 fn uncompacted_histories(Samples { latest, .. }: &Samples) -> Vec<Finding> {
     let space = latest.status.disk_space.0;
     let room_bytes = space.free_bytes.saturating_sub(space.reserve_bytes);
     let growing = latest.buckets.iter().filter_map(|BucketState { info: bucket, history, .. }| {
-        let history = history.as_ref().filter(|history| history.keep_ms == HISTORY_MS_MAX)?;
+        let history = history.as_ref().filter(|history| history.keep_ms >= HISTORY_FOREVER_MS)?;
         let age_ms = latest.wall_ms.saturating_sub(history.first_ms);
         let is_old = history.bytes >= HISTORY_BYTES_MIN && age_ms >= HISTORY_AGE_MS_MIN;
         let threatens_disk = history.bytes >= HISTORY_BYTES_MIN / 16 && history.bytes > room_bytes / 4;

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
+use drey_core::DiskSpaceLevel;
 use drey_core::archive::is_unfinished;
+use drey_core::internal::IndexMemory;
 use drey_core::internal::regions::Regions;
 use drey_core::internal::{BucketState, CopyStatus, Omission};
 use drey_core::operation::ReadMode;
@@ -36,6 +38,7 @@ pub(super) struct Sample {
     pub(super) regions: Regions,
     pub(super) standby: Option<Standby>,
     pub(super) memory_budget_bytes: u64,
+    pub(super) indexes: (IndexMemory, DiskSpaceLevel),
     pub(super) certificate_end_ms: Option<u64>,
     /// The certificates of its CAs, and those of its clients that end soon.
     pub(super) other_certificates: [Vec<Holder>; 2],
@@ -83,6 +86,7 @@ impl Sample {
             copies: node.copies(),
             regions: drey_io::internal::members(node).regions().clone(),
             standby: Standby::of(node),
+            indexes: drey_io::internal::indexes(node),
             memory_budget_bytes: drey_io::memory_budget(),
             certificate_end_ms: certificate_end(node).map(|end| since_1970(end).as_millis() as u64),
             other_certificates: drey_io::internal::other_certificates(node),

@@ -100,3 +100,16 @@ fn members_that_report_the_same_give_one_finding_with_its_earliest_begin() {
     ]);
     assert_eq!(merged, status(&[("slow_disk", 8), ("late_backup", 7), ("newer", 1)]).findings);
 }
+
+#[test]
+fn indexes_are_a_finding_before_they_stop_writes_and_an_alarm_while_they_do() {
+    use drey_core::DiskSpaceLevel::{Enough, Low};
+    let states = [(75, Enough), (76, Enough), (101, Low), (80, Low)].map(|(used_bytes, level)| {
+        let mut samples = Samples::default();
+        let indexes = (drey_core::internal::IndexMemory { used_bytes, max_bytes: 100 }, level);
+        samples.push(Sample { indexes, memory_budget_bytes: u64::MAX, ..Sample::default() });
+        let found = rules::apply(&samples).into_iter().find(|finding| finding.kind == "large_indexes");
+        found.map(|finding| super::means_no_space(&finding, None))
+    });
+    assert_eq!(states, [None, Some(false), Some(true), Some(true)]);
+}

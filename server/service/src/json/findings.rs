@@ -28,7 +28,7 @@ pub struct FindingView<'a> {
 
 impl<'a> From<&'a Finding> for FindingView<'a> {
     fn from(finding: &'a Finding) -> FindingView<'a> {
-        let Finding { kind, member, bucket, summary, evidence, next, since_ms, is_notice } = finding;
+        let Finding { kind, member, bucket, summary, evidence, next, since_ms, is_notice, .. } = finding;
         let given = |name: &'a String| (!name.is_empty()).then_some(name.as_str());
         FindingView {
             kind,

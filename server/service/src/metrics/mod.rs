@@ -309,8 +309,22 @@ impl Snapshot {
 
     fn findings(&self, out: &mut Writer<'_>) -> fmt::Result {
         let count = |kind: &str| self.findings.iter().filter(|finding| finding.kind == kind).count() as u64;
-        let kinds = findings::FINDING_KINDS.map(|kind| (label("kind", kind), count(kind)));
-        out.gauges("drey_findings", "What this node finds wrong. `drey cluster` has the details.", None, kinds)
+        let kinds = findings::finding_kinds().into_iter().map(|kind| (label("kind", kind), count(kind)));
+        out.gauges("drey_findings", "What this node finds wrong. `drey cluster` has the details.", None, kinds)?;
+        let of_limit = |limit: findings::WriteLimit, is_reached: bool| {
+            let has_state =
+                |finding: &&Finding| finding.limit == limit.name() && finding.is_limit_reached == is_reached;
+            (label("limit", limit.name()), self.findings.iter().filter(has_state).count() as u64)
+        };
+        let near = findings::WriteLimit::ALL.map(|limit| of_limit(limit, false));
+        out.gauges(
+            "drey_write_limits_near",
+            "Limits of this node and of the buckets that it leads that will soon stop writes.",
+            None,
+            near,
+        )?;
+        let reached = findings::WriteLimit::ALL.map(|limit| of_limit(limit, true));
+        out.gauges("drey_write_limits_reached", "Those of these limits that stop writes now.", None, reached)
     }
 
     /// The names and texts are those of Prometheus' own clients.

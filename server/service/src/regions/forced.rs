@@ -1,47 +1,25 @@
 //! The forced promotion of a region whose primary region is lost. One of its members continues alone, and fences the others.
 //!
-//! There is no quorum, so each node decides from what it knows, also about the rights of the caller. Two operators must not
-//! promote two members. So the chosen member first claims each member that answers, in the order of their ids, and a member
-//! grants only one claim at a time.
+//! There is no quorum, so each node decides from what it knows, also about the rights of the caller. Two commands must not
+//! promote two members. So the members that answer first [vote](super::vote), and they must share a member with the voters
+//! of any other promotion.
 
-use std::sync::{Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use drey_client::proto::{PromoteRequest, PromoteResponse, StandbyStatus, StatusResponse};
 use drey_core::Error;
-use drey_core::system::{Member, Members, check_name};
-use drey_io::internal::{begin_forced_promotion, epoch, members, state_of};
+use drey_core::recovery::promotion_vote::{Ballot, Phase, PromotionVote, possibly_promoted};
+use drey_core::system::{Member, Members};
+use drey_io::internal::{begin_forced_promotion, epoch, lowest_ballot, members};
 use drey_io::runtime;
 
 use super::statuses;
+use super::vote::{read_votes, run_phase};
 use crate::large_json::on_own_thread;
 use crate::{Backend, Call};
 
-/// The claimant has restarted by then, and the members that it has claimed have heard of its promotion.
-const CLAIM_LASTS: Duration = Duration::from_secs(60);
 /// The chosen member waits for the lost ones before it answers.
 const FORWARDED_WITHIN: Duration = Duration::from_secs(20);
-
-/// The member to whose promotion a node has agreed, and when.
-#[derive(Default)]
-struct Claim(Mutex<Option<(String, Instant)>>);
-
-/// `Cluster.ClaimPromotion`.
-pub fn claim(call: &Call, claimant: &str) -> Result<(), Error> {
-    call.administration_without_quorum()?;
-    check_name(claimant)?;
-    let claim = state_of::<Claim>(call.backend().node()?);
-    let mut claim = claim.0.lock().unwrap_or_else(PoisonError::into_inner);
-    match &*claim {
-        Some((other, since)) if other != claimant && since.elapsed() < CLAIM_LASTS => Err(Error::Refused(format!(
-            "{other} is being promoted by force. If that has failed, try again in a minute"
-        ))),
-        _ => {
-            *claim = Some((claimant.to_owned(), Instant::now()));
-            Ok(())
-        }
-    }
-}
 
 pub(super) async fn promote(call: &Call, request: PromoteRequest) -> Result<PromoteResponse, Error> {
     let administration = call.administration_without_quorum()?;
@@ -61,29 +39,81 @@ pub(super) async fn promote(call: &Call, request: PromoteRequest) -> Result<Prom
     let running: Vec<_> = answers.filter_map(|(member, status)| Some((member, status.ok()?))).collect();
     check_is_lost(&known, region, epoch(node), &running)?;
     let response = propose(&known, region, member, &running, asked_ms)?;
-    // Any two majorities share a member, which grants only one claim, and does not answer once it is fenced.
-    if response.silent.len() > response.rejoining.len() && !request.minority {
-        let silent = response.silent.join(", ");
-        return Err(Error::Refused(format!(
-            "half of region {region} or more does not answer: {silent}. If one of them was promoted, two clusters would serve. \
-             Start them, or make sure that none was, and add --minority"
-        )));
-    }
+    let voters: Vec<&Member> = running.iter().map(|(member, _)| *member).collect();
+    check_enough_answer(&known, &request, &voters)?;
+    let votes = read_votes(call, &voters, &response.member).await?;
+    check_no_silent_candidate(&known, &request, &voters, &votes)?;
     if member.is_empty() {
         return Ok(response);
     }
     let promoted = async {
-        for (other, _) in &running {
-            let claimant = member.clone();
-            match call.other_member(&other.name)? {
-                Some(other) => other.ask(|client| async move { client.claim_promotion(&claimant).await }).await?,
-                None => claim(call, &claimant)?,
-            }
-        }
+        let number =
+            votes.iter().map(|vote| vote.promised.number.saturating_add(1)).fold(lowest_ballot(node), u64::max);
+        let ballot = Ballot { number, candidate: member.clone() };
+        let promises = run_phase(call, &voters, Phase::Promise, &ballot).await?;
+        check_no_silent_candidate(&known, &request, &voters, &promises)?;
+        run_phase(call, &voters, Phase::Vote, &ballot).await?;
         let node = node.clone();
-        on_own_thread(move || begin_forced_promotion(&node)).await
+        on_own_thread(move || begin_forced_promotion(&node, &ballot)).await
     };
     administration.audit(&format!("promote region {region} by force"), promoted.await).map(|()| response)
+}
+
+/// Fails unless `voters` share a member with each majority of each standby region, or the operator vouches for it.
+fn check_enough_answer(known: &Members, request: &PromoteRequest, voters: &[&Member]) -> Result<(), Error> {
+    let standbys = known.iter().filter(|member| known.is_standby(member.id));
+    let others = standbys.filter_map(|member| known.regions().of(member.id));
+    for region in [request.region.as_str()].into_iter().chain(others) {
+        let silent = known.candidates(region).filter(|member| !voters.contains(member));
+        let silent: Vec<&str> = silent.map(|member| member.name.as_str()).collect();
+        let all = known.candidates(region).count();
+        // The own region needs a majority. Half of another one shares a member with each majority there.
+        let (is_enough, share) = if region == request.region {
+            (2 * silent.len() < all, format!("half of region {region} or more"))
+        } else {
+            (2 * silent.len() <= all, format!("most of the other standby region {region}"))
+        };
+        if let (false, Some(option)) = (is_enough, missing_option(request, region)) {
+            return Err(Error::Refused(format!(
+                "{share} does not answer: {}. If one of them was promoted, two clusters would serve. Start them, or make \
+                 sure that none was, and add {option}",
+                silent.join(", ")
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Fails if an earlier command may have promoted a member that does not answer, unless the operator vouches for it.
+fn check_no_silent_candidate(
+    known: &Members,
+    request: &PromoteRequest,
+    voters: &[&Member],
+    votes: &[PromotionVote],
+) -> Result<(), Error> {
+    let option_for = |member: &Member| missing_option(request, known.regions().of(member.id)?);
+    let is_ruled_out = |member: &&Member| voters.contains(member) || option_for(member).is_none();
+    let ruled_out: Vec<&str> = known.iter().filter(is_ruled_out).map(|member| member.name.as_str()).collect();
+    for vote in votes {
+        let name = possibly_promoted(std::slice::from_ref(vote), &ruled_out);
+        // A member that the cluster has removed since then was not promoted.
+        let Some(member) = known.iter().find(|member| Some(member.name.as_str()) == name) else { continue };
+        return Err(Error::Refused(format!(
+            "an earlier command may have promoted {}, which does not answer. Start it, and repeat the command if it does \
+             not continue the cluster. If it is lost for good, add {}",
+            member.name,
+            option_for(member).unwrap_or_default()
+        )));
+    }
+    Ok(())
+}
+
+/// Returns the option with which an operator vouches for the silent members of a region, unless `request` has it.
+fn missing_option(request: &PromoteRequest, region: &str) -> Option<String> {
+    if region == request.region {
+        return (!request.minority).then(|| "--minority".to_owned());
+    }
+    (!request.without_regions.iter().any(|other| other == region)).then(|| format!("--without-region {region}"))
 }
 
 /// Fails unless the primary region is out of reach for all members that answer.

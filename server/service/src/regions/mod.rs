@@ -2,6 +2,7 @@
 
 mod forced;
 mod planned;
+mod vote;
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -12,15 +13,15 @@ use drey_core::internal::regions::{RegionChange, check_region};
 use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
 use drey_core::system::Member;
-use drey_core::wire::format::FORMAT_WITH_REGIONS;
+use drey_core::wire::format::{FORMAT_WITH_REGIONS, FORMAT_WITH_SIGNED_FENCES};
 use drey_io::NodeHandle;
 use drey_io::calls::Ask;
 use drey_io::calls::buckets::join_all;
-use drey_io::internal::{Standby, members, state_of};
+use drey_io::internal::{Standby, members, saved_public_key, state_of};
 use futures_lite::future::block_on;
 
 use crate::{Call, status};
-pub use forced::claim;
+pub use vote::claim;
 
 /// Without a quorum, the node gives up naming its region after this time, and tries again later.
 const PLACE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -58,6 +59,23 @@ pub(crate) fn store_region(node: &NodeHandle) {
     }
 }
 
+/// Stores the key that verifies the fence of a node, if it has a region and its cluster lacks the key. Blocks the thread.
+pub(crate) fn store_key(node: &NodeHandle) {
+    let member = node.node_id();
+    let known = members(node);
+    if known.format() < FORMAT_WITH_SIGNED_FENCES || state_of::<OwnRegion>(node).name.get().is_none() {
+        return;
+    }
+    let Some(key) = saved_public_key(node) else { return };
+    if known.fencing().key_of(member).is_some_and(|stored| *stored == key[..]) {
+        return;
+    }
+    let command = command_of(RegionChange::SetKey { member, key: key.to_vec().into() });
+    if let Err(error) = block_on(node.with_timeout(PLACE_TIMEOUT).request(Operation::Write(command))) {
+        tracing::debug!(%error, "cannot store the key of this node yet");
+    }
+}
+
 /// Returns whether a node is about to name this region to its cluster.
 fn is_about_to_name(node: &NodeHandle, region: &str) -> bool {
     let own = state_of::<OwnRegion>(node);
@@ -77,17 +95,17 @@ pub(crate) fn standby_status(node: &NodeHandle) -> Option<StandbyStatus> {
 
 /// `Cluster.Promote`.
 pub async fn promote(call: &Call, request: PromoteRequest) -> Result<PromoteResponse, Error> {
-    let PromoteRequest { region, all, force, member, minority } = &request;
+    let PromoteRequest { region, all, force, member, minority, without_regions } = &request;
     if *all && (*force || !region.is_empty()) {
         return Err(Error::invalid("a promotion of all regions names no region, and cannot be forced"));
     }
-    if !force && (!member.is_empty() || *minority) {
-        return Err(Error::invalid("only a forced promotion names a member, or accepts a minority"));
+    if !force && (!member.is_empty() || *minority || !without_regions.is_empty()) {
+        return Err(Error::invalid("only a forced promotion names a member, or goes without silent ones"));
     }
     if *all {
         return planned::promote_all(call).await;
     }
-    check_region(region)?;
+    [region].into_iter().chain(without_regions).try_for_each(|region| check_region(region))?;
     if *force { forced::promote(call, request).await } else { planned::promote(call, region).await }
 }
 

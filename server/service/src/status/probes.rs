@@ -6,6 +6,7 @@ use drey_io::Readiness;
 use drey_io::internal::{Obstacle, replicas};
 
 use crate::Backend;
+pub use crate::findings::means_no_space;
 
 /// A question of a supervisor or a load balancer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +28,7 @@ pub struct Exclusions {
     pub is_serializable: bool,
 }
 
-/// The alarm of a node whose disk is below its reserve.
+/// The alarm of a node or a keyspace that has no space for new data.
 pub const NO_SPACE: &str = "NOSPACE";
 
 const LEADER_CHECK: &str = "linearizable_read";
@@ -52,8 +53,11 @@ impl Probe {
     /// Fails with the reason if the node does not pass.
     pub fn run(self, backend: &impl Backend, exclusions: &Exclusions) -> Result<(), Error> {
         let is_excluded = |check: &str| exclusions.names.iter().any(|name| name == check);
-        if self == Probe::Health && !is_excluded(NO_SPACE) && lacks_space(backend) {
-            return Err(Error::NotReady(format!("ALARM {NO_SPACE}: the free disk space is below --min-free-disk")));
+        if self == Probe::Health
+            && !is_excluded(NO_SPACE)
+            && let Some(why) = why_no_space(backend)
+        {
+            return Err(Error::NotReady(format!("ALARM {NO_SPACE}: {why}")));
         }
         let needs_leader = match self {
             Probe::Live => false,
@@ -88,7 +92,12 @@ fn why_not_ready(backend: &impl Backend) -> Option<String> {
     })
 }
 
-/// Returns whether the node's disk is below its reserve.
+/// Returns whether the node has no space for new data.
 pub fn lacks_space(backend: &impl Backend) -> bool {
-    backend.node().is_ok_and(drey_io::internal::is_below_disk_reserve)
+    why_no_space(backend).is_some()
+}
+
+fn why_no_space(backend: &impl Backend) -> Option<String> {
+    let findings = backend.node().map(crate::findings::current).unwrap_or_default();
+    findings.into_iter().find(|finding| means_no_space(finding, None)).map(|finding| finding.summary)
 }

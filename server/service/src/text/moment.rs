@@ -3,7 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use drey_core::Version;
-use drey_core::limits::{HISTORY_MS_MAX, HISTORY_MS_MIN};
+use drey_core::limits::{HISTORY_FOREVER_MS, HISTORY_MS_MAX, HISTORY_MS_MIN};
 use drey_core::operation::Moment;
 
 use super::duration;
@@ -53,19 +53,29 @@ pub fn format_time(time_ms: u64) -> String {
     humantime::format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(time_ms.min(TIME_MS_MAX))).to_string()
 }
 
-/// Parses how long a history is kept, and returns milliseconds: a duration, or `forever`.
+const UNTIL_COMPACTED: &str = "until-compacted";
+
+/// Parses how long a history is kept, and returns milliseconds: a duration, `forever` or `until-compacted`.
 pub fn parse_keep_ms(text: &str) -> Result<u64, String> {
-    if text == "forever" {
-        return Ok(HISTORY_MS_MAX);
+    match text {
+        "forever" => return Ok(HISTORY_FOREVER_MS),
+        UNTIL_COMPACTED => return Ok(HISTORY_MS_MAX),
+        _ => {}
     }
-    let keep_ms = u64::try_from(duration::parse(text).map_err(|why| format!("{why}, or forever"))?.as_millis());
-    let keep_ms = keep_ms.ok().filter(|keep_ms| (HISTORY_MS_MIN..=HISTORY_MS_MAX).contains(keep_ms));
-    keep_ms.ok_or_else(|| "a history is kept for at least 1s, and at most `forever`".to_owned())
+    let keep = duration::parse(text).map_err(|why| format!("{why}, forever or {UNTIL_COMPACTED}"))?;
+    match u64::try_from(keep.as_millis()) {
+        Ok(keep_ms @ HISTORY_MS_MIN..=HISTORY_MS_MAX) => Ok(keep_ms.min(HISTORY_FOREVER_MS)),
+        _ => Err("a history is kept for at least 1s, and at most `forever`".to_owned()),
+    }
 }
 
 /// Formats how long a history is kept.
 pub fn format_keep(keep_ms: u64) -> String {
-    if keep_ms >= HISTORY_MS_MAX { "forever".to_owned() } else { duration::format(keep_ms) }
+    match keep_ms {
+        HISTORY_MS_MAX.. => UNTIL_COMPACTED.to_owned(),
+        HISTORY_FOREVER_MS => "forever".to_owned(),
+        _ => duration::format(keep_ms),
+    }
 }
 
 #[cfg(test)]

@@ -215,6 +215,7 @@ fn descriptions() -> Vec<Input> {
     vec![
         types(100).input("large values"),
         to("GET /v1/buckets/{bucket}/facts").query("key=large/0").input("a large value"),
+        to("GET /v1/buckets/{bucket}/flags").with_history().input("a large bucket"),
         types(BATCH_OPS_MAX).input("many keys").refused("maximum"),
         to("PUT /v1/buckets/{bucket}/keys/{key}").name("widget").body(widget).input("an object"),
         object().query("key=widget").input("many fields with long paths"),

@@ -74,7 +74,8 @@ fn a_large_lease_ends_in_several_versions_and_a_large_range_is_not_deleted() {
     let (all, before) = (TransactionOp::Remove { range: KeyRange::default(), with_previous: false }, replica.version());
     assert_eq!(replica.run_ops(vec![all]), Err(Refusal::TooManyKeys.error()));
     assert_eq!(replica.change(KeyspaceWrite::Revoke { id: 7 }), Ok(Outcome::Unfinished));
-    assert_eq!(replica.count(), 5);
+    let [last_removed, first_left] = [REMOVED_KEYS_MAX - 1, REMOVED_KEYS_MAX].map(|number| format!("{number:05}"));
+    assert_eq!([last_removed, first_left].map(|key| replica.value_at(Version(before + 1), &key)), ["-", "v"]);
     replica.wait(0);
     assert_eq!((replica.count(), replica.version()), (0, before + 2));
     assert_eq!(replica.change(KeyspaceWrite::Revoke { id: 7 }), Err(Refusal::LeaseNotFound.error()));

@@ -28,13 +28,16 @@ pub struct ImportArgs {
     /// Without such a file, the import starts at the beginning.
     #[arg(long)]
     pub(super) resume: bool,
-    /// Succeed although something is left out, such as the keys of Redis's modules
+    /// Succeed although keys, or their expiry or flags, are left out
+    ///
+    /// Such are the keys of Redis's modules, those that a token of Consul may not read, and the leases
+    /// in an export of etcdctl. With --once, it also cuts over from an etcd that is still in use.
     #[arg(long)]
     pub(super) accept_losses: bool,
     /// Copy Redis as its replica, and follow it until Ctrl-C; etcd is always followed
     #[arg(long, help_heading = FOLLOWING)]
     pub(super) follow: bool,
-    /// Switch as soon as the copy has caught up, instead of waiting for Ctrl-C
+    /// Switch as soon as the copy has caught up and the source is quiet, instead of waiting for Ctrl-C
     #[arg(long, help_heading = FOLLOWING)]
     pub(super) once: bool,
     /// Switch with what an interrupted import has copied, if the source is gone
@@ -84,7 +87,7 @@ pub(crate) struct SourceArgs {
     /// Character between the cells of a table, or `tab`
     #[arg(long, value_name = "CHARACTER", value_parser = parse_delimiter, help_heading = UNRECOGNIZED)]
     delimiter: Option<u8>,
-    /// Encoding of the text, such as utf-16 or windows-1251; `bytes` converts nothing
+    /// Encoding of the text, such as windows-1252; `bytes` converts nothing [default: UTF-8, or as a byte order mark says]
     #[arg(long, value_name = "NAME", value_parser = parse_encoding, help_heading = UNRECOGNIZED)]
     encoding: Option<Encoding>,
     /// Column or field with the keys; in a table without a header, its number [default: key]

@@ -82,7 +82,12 @@ impl Batches {
 /// Writes the collections, and then the values that no collection follows.
 async fn write(writer: Writer, rows: Vec<Row>, flags: Vec<u64>) -> Result<(), Error> {
     if !flags.is_empty() {
-        let entry = |(row, flags): (&Row, u64)| FlaggedEntry { key: row.key.clone(), value: row.value.clone(), flags };
+        let entry = |(row, flags): (&Row, u64)| FlaggedEntry {
+            key: row.key.clone(),
+            value: row.value.clone(),
+            flags,
+            ..FlaggedEntry::default()
+        };
         writer.bucket.put_with_flags(rows.iter().zip(flags).map(entry).collect()).await?;
         // Consul writes no such rows. A second put adds their times to live, and keeps their flags.
         if rows.iter().all(|row| row.ttl_ms.is_none() && row.part.is_none()) {

@@ -21,7 +21,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::binary::Pipe;
-use super::{SourceArgs, failed};
+use super::{Losses, SourceArgs, failed};
 use crate::output::printable;
 use crate::{Context, Exit, Failure};
 
@@ -39,7 +39,7 @@ pub(super) struct Download {
     pub args: SourceArgs,
     pub pipe: Pipe,
     pub prefix: Vec<u8>,
-    pub notes: Vec<String>,
+    pub losses: Losses,
 }
 
 /// Returns the part of the source's URL behind its scheme, and whether that asks for TLS.
@@ -71,7 +71,7 @@ pub(super) async fn download(args: &SourceArgs, (url, has_tls): (&str, bool)) ->
             request.header("host", &address).header("x-consul-token", token(login)?.trim()).body(String::new())?;
         save(timeout(TIMEOUT, send(&address, credentials, request)).await??).await
     };
-    let (file, notes) = fetched.await.map_err(|error| {
+    let (file, losses) = fetched.await.map_err(|error| {
         Failure::new(
             Exit::Unavailable,
             format!("cannot read the keys of Consul at {address}"),
@@ -82,7 +82,7 @@ pub(super) async fn download(args: &SourceArgs, (url, has_tls): (&str, bool)) ->
     let mut args = args.clone();
     args.file = format!("consul://{address}").into();
     args.bucket.get_or_insert_with(|| DEFAULT_BUCKET.to_owned());
-    Ok(Download { args, pipe: Pipe { start: Vec::new(), rest: file }, prefix, notes })
+    Ok(Download { args, pipe: Pipe { start: Vec::new(), rest: file }, prefix, losses })
 }
 
 /// Takes the token from the URL, or from the variables that Consul's own command reads.
@@ -118,8 +118,8 @@ async fn send(
     Ok(sender.send_request(request).await?)
 }
 
-/// Returns a file with the keys, and what the user must know about them.
-async fn save(response: Response<Incoming>) -> Outcome<(File, Vec<String>)> {
+/// Returns a file with the keys, and what Consul has left out of it.
+async fn save(response: Response<Incoming>) -> Outcome<(File, Losses)> {
     let (head, mut body) = response.into_parts();
     let is_of_consul =
         head.headers.contains_key("x-consul-index") && matches!(head.status, StatusCode::OK | StatusCode::NOT_FOUND);
@@ -142,8 +142,8 @@ async fn save(response: Response<Incoming>) -> Outcome<(File, Vec<String>)> {
         return Err("it shows no keys there; if it has ACLs, set CONSUL_HTTP_TOKEN".into());
     }
     let is_filtered = head.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true");
-    let note = is_filtered.then_some("Consul has left out the keys that this token may not read");
-    Ok((file, Vec::from_iter(note.map(str::to_owned))))
+    let loss = is_filtered.then(|| "the keys that Consul does not let this token read".to_owned());
+    Ok((file, Losses::of_lines(Vec::from_iter(loss))))
 }
 
 /// Creates a bucket as Consul's API would.

@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::binary::{Pipe, open_file};
 use super::visibility::Store;
-use super::{Source, SourceArgs};
+use super::{Losses, Source, SourceArgs};
 use crate::Failure;
 use crate::buckets::checkpoint;
+use crate::habits::homes::CONSUL;
 use crate::output::note::Note;
 use crate::output::{printable, without_login};
 
@@ -43,6 +44,8 @@ pub(super) struct Input<'a> {
     purpose: Use,
     /// Whether the bucket stores the flags of Consul's rows.
     pub keeps_flags: bool,
+    /// Whether the first row that does not arrive whole ends a pass.
+    pub stops_at_loss: bool,
     /// The options that reach the same cluster, for suggestions.
     connection: String,
     file: File,
@@ -80,7 +83,7 @@ impl<'a> Input<'a> {
             let options = Some(args.typed_options(""));
             let state = Checkpoint { bucket: bucket.to_owned(), rows: 0, bytes: metadata.len(), modified_ms, options };
             let start = metadata.is_file().then(|| file.stream_position()).transpose()?;
-            Ok(Input { args, purpose, keeps_flags: false, connection, file, taken, start, state })
+            Ok(Input { args, purpose, keeps_flags: false, stops_at_loss: false, connection, file, taken, start, state })
         };
         open().map_err(|error| unreadable(args, &error))
     }
@@ -100,6 +103,7 @@ impl<'a> Input<'a> {
         }
         let mut options = self.args.options();
         options.keeps_flags = self.keeps_flags;
+        options.is_for_consul = self.state.bucket == CONSUL;
         let rows =
             Rows::open(self.taken.as_slice().chain(&self.file), &options).map_err(|error| self.invalid(&error))?;
         Ok(Pass { input: self, rows, expected: None })
@@ -186,7 +190,14 @@ impl Pass<'_> {
 impl Source for Pass<'_> {
     fn next_row(&mut self) -> Result<Option<Row>, Failure> {
         let row = self.rows.next_row().map_err(|error| self.input.invalid(&error))?;
+        if self.input.stops_at_loss && self.rows.notes().has_losses() {
+            self.take_losses().check()?;
+        }
         self.check_order(row.as_ref()).map(|()| row)
+    }
+
+    fn take_losses(&mut self) -> Losses {
+        Losses::of_lines(self.rows.notes().losses())
     }
 
     fn flags(&self) -> Option<u64> {

@@ -13,7 +13,7 @@ const KEPT_KEY_BYTES_MAX: usize = 256 << 10;
 #[derive(Default, serde::Serialize)]
 pub(super) struct Losses {
     count: u64,
-    /// Each names a key and the reason.
+    /// Each names a key, or a kind of keys, and the reason.
     keys: Vec<String>,
     /// The whole names of these keys, unless one is huge.
     #[serde(skip)]
@@ -29,6 +29,11 @@ impl Losses {
             let names = Vec::from_iter((key.len() <= KEPT_KEY_BYTES_MAX).then(|| Bytes::copy_from_slice(key)));
             self.extend(Losses { count: 1, keys: vec![line], names });
         }
+    }
+
+    /// Returns losses that concern no single key.
+    pub(super) fn of_lines(lines: Vec<String>) -> Losses {
+        Losses { count: lines.len() as u64, keys: lines, names: Vec::new() }
     }
 
     pub(super) fn extend(&mut self, other: Losses) {
@@ -63,7 +68,10 @@ impl Losses {
     /// Fails if there are any.
     pub(super) fn check(&self) -> Result<(), Failure> {
         let Some(first) = self.keys.first() else { return Ok(()) };
-        let why = format!("keys that do not arrive whole: {}; the first is {first}", self.count);
+        let why = match self.count {
+            1 => format!("left out: {first}"),
+            count => format!("left out: {first}; and {} more", count - 1),
+        };
         let next = "the same command with --accept-losses, if no program needs them";
         Err(Failure::new(Exit::Refused, "the import is not complete", why, next))
     }

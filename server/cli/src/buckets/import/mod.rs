@@ -145,7 +145,11 @@ pub(crate) async fn import(context: &mut Context, args: ImportArgs) -> Result<()
             Recognized::Text(pipe) => import_text(context, &args, pipe).await?,
         },
     };
-    print(context, &summary, started.elapsed())?;
+    conclude(context, &args, &summary, started)
+}
+
+fn conclude(context: &mut Context, args: &ImportArgs, summary: &Summary, started: Instant) -> Result<(), Failure> {
+    print(context, summary, started.elapsed())?;
     if args.accept_losses { Ok(()) } else { summary.left_out.check() }
 }
 
@@ -156,11 +160,14 @@ async fn import_consul(context: &mut Context, args: &ImportArgs, url: (&str, boo
     }
     let started = Instant::now();
     let download = consul::download(&args.source, url).await?;
+    if !args.accept_losses && !args.dry_run {
+        download.losses.check().map_err(|failure| failure.and_because("nothing was imported"))?;
+    }
     let args = ImportArgs { source: download.args, ..args.clone() };
     let mut summary = import_text(context, &args, Some(download.pipe)).await?;
     "a running Consul".clone_into(&mut summary.recognized);
-    summary.notes.extend(download.notes);
-    print(context, &summary, started.elapsed())
+    summary.left_out.extend(download.losses);
+    conclude(context, &args, &summary, started)
 }
 
 /// A missing bucket is created if it is that of etcd's or Consul's clients, or if the source is a running Consul.
@@ -172,7 +179,7 @@ async fn import_text(context: &Context, args: &ImportArgs, pipe: Option<binary::
     let mut input = file::Input::open(&args.source, pipe, purpose, bucket, context.connection_options.clone())?;
     if args.dry_run {
         // A dry run needs no cluster.
-        input.keeps_flags = is_for_consul;
+        input.keeps_flags = may_create;
         let mut rows = input.rows()?;
         let summary = check(bucket, &mut rows)?;
         if let Some(store) = rows.store() {
@@ -191,8 +198,10 @@ async fn import_text(context: &Context, args: &ImportArgs, pipe: Option<binary::
     input.keeps_flags = described.as_ref().is_none_or(|described| described.has_flags);
     if input.can_be_read_twice() {
         let checked = input.rows().and_then(|mut rows| check(bucket, &mut rows));
+        let checked = checked.and_then(|summary| if args.accept_losses { Ok(()) } else { summary.left_out.check() });
         checked.map_err(|failure| failure.and_because("nothing was imported"))?;
     }
+    input.stops_at_loss = !args.accept_losses;
     match described {
         None if is_for_consul => consul::create_bucket(context, bucket).await?,
         None => create_keyspace(context, bucket).await?,

@@ -44,7 +44,7 @@ pub(super) static COMMANDS: &[Command] = &[
     ),
     update("HPERSIST", FIELDS, "7.4.0", "Removes the time to live of fields.", persist),
     query("HTTL", FIELDS, "7.4.0", "Returns the time to live of fields in seconds.", |arguments, view| {
-        ttl(arguments, view, |ttl_ms| ttl_ms.div_ceil(1_000) as i64)
+        ttl(arguments, view, |ttl_ms| Unit::SECONDS.of_ttl(ttl_ms))
     }),
     query("HPTTL", FIELDS, "7.4.0", "Returns the time to live of fields in milliseconds.", |arguments, view| {
         ttl(arguments, view, |ttl_ms| ttl_ms as i64)
@@ -117,7 +117,7 @@ fn expire(arguments: &[Bytes], view: &mut Overlay, unit: Unit, name: &str) -> An
         Expiry::Past if when.allows(before_ms, 0) => Ok(hash.remove(field).map(|_| DELETED)?),
         _ => Ok(NOT_ALLOWED),
     })?;
-    hash.save(view, if expiry == Expiry::Past { "hdel" } else { "hexpire" }).map(|()| replies)
+    hash.save(view, if expiry == Expiry::Past { "hexpired" } else { "hexpire" }).map(|()| replies)
 }
 
 fn persist(arguments: &[Bytes], view: &mut Overlay) -> Answer {

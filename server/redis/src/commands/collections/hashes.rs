@@ -5,9 +5,8 @@ use drey_core::collection::internal::{FieldExpiry, Verb};
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 
-use super::arguments::float;
 use super::{Answer, browse, length, number, open, operations, query, update};
-use crate::commands::numbers::sum_text;
+use crate::commands::long_double::LongDouble;
 use crate::commands::{Command, Stop, integer};
 use crate::refusal::Refusal;
 use crate::value::Value;
@@ -109,11 +108,13 @@ fn increment(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 }
 
 fn increment_float(arguments: &[Bytes], view: &mut Overlay) -> Answer {
-    let by =
-        Some(float(&arguments[2])?).filter(|by| by.is_finite()).ok_or(Refusal::new("ERR value is NaN or Infinity"))?;
+    let by = LongDouble::parse(&arguments[2]).ok_or(Refusal::NOT_A_FLOAT)?;
+    if !by.is_finite() {
+        return Err(Refusal::new("ERR value is NaN or Infinity").into());
+    }
     let mut hash = open(view, &arguments[0], Kind::Hash)?;
-    let before = hash.get(&arguments[1])?.map_or(Ok(0.0), |value| float(&value));
-    let sum = sum_text(before.map_err(|_| Refusal::new("ERR hash value is not a float"))? + by)?;
+    let before = hash.get(&arguments[1])?.map_or(Some(LongDouble::default()), |value| LongDouble::parse(&value));
+    let sum = before.ok_or(Refusal::new("ERR hash value is not a float"))?.sum_text(by)?;
     hash.replace_field(arguments[1].clone(), sum.clone())?;
     hash.save(view, "hincrbyfloat").map(|()| Value::Bytes(sum))
 }

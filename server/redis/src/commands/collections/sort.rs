@@ -12,6 +12,7 @@ use drey_service::collections::{Kind, check_count};
 
 use super::arguments::float;
 use super::pops::End;
+use super::text::Text;
 use super::{Answer, Open, create, open_any, query, update};
 use crate::commands::{Command, Keys, Stop, integer};
 use crate::refusal::Refusal;
@@ -86,6 +87,7 @@ fn look_up(view: &mut Overlay, pattern: &[u8], element: &Bytes) -> Result<Option
     };
     Ok(match (view.collection(&name)?, arrow) {
         (Some(hash), Some(arrow)) if hash.kind() == Kind::Hash => hash.get(&rest[arrow + 2..])?,
+        (Some(bitmap), None) if bitmap.kind() == Kind::Bitmap => Text::get(view, name.as_bytes())?,
         (None, None) => view.entry(&name)?.map(|entry| entry.value.clone()),
         _ => None,
     })

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use drey_core::collection::internal::LeanReads;
-use drey_core::internal::small_limits::BATCH_BYTES_MAX;
+use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
 use drey_service::Overlay;
 use drey_service::collections::stream::{Delivery, Id};
 use drey_service::collections::{Kind, check_count};
@@ -108,15 +108,23 @@ impl Read<'_> {
         self.names.iter().zip(starts).map(count).sum()
     }
 
-    /// Returns how many entries of a stream a consumer gets at once.
-    fn deliveries_max(&self, [group, consumer]: [&Bytes; 2]) -> u64 {
-        let fitting = DELIVERED_BYTES_MAX / self.names.len() / (DELIVERY_BYTES + 2 * (group.len() + consumer.len()));
-        self.count.min(fitting.max(1) as u64)
+    /// Returns how many entries of a stream a consumer gets, after `delivered` entries of other streams.
+    fn deliveries_max(&self, [group, consumer]: [&Bytes; 2], delivered: u64) -> u64 {
+        if self.needs_no_ack {
+            return self.count;
+        }
+        let fitting = BATCH_OPS_MAX.min(DELIVERED_BYTES_MAX / (DELIVERY_BYTES + 2 * (group.len() + consumer.len())));
+        self.count.min((fitting as u64).saturating_sub(delivered).max(1))
     }
 
-    fn deliver_new(&self, stream: &mut Open, member @ [name, consumer]: [&Bytes; 2]) -> Result<Vec<Entry>, Stop> {
+    fn deliver_new(
+        &self,
+        stream: &mut Open,
+        member @ [name, consumer]: [&Bytes; 2],
+        delivered: u64,
+    ) -> Result<Vec<Entry>, Stop> {
         let mut group = stream.group(name)?.unwrap_or_default();
-        let entries = entries_after(stream, group.last_id, self.deliveries_max(member))?;
+        let entries = entries_after(stream, group.last_id, self.deliveries_max(member, delivered))?;
         if entries.is_empty() {
             return Ok(entries);
         }
@@ -136,10 +144,11 @@ impl Read<'_> {
         stream: &mut Open,
         member @ [group, consumer]: [&Bytes; 2],
         after: Id,
+        delivered: u64,
     ) -> Result<Vec<Entry>, Stop> {
         let ranks = End::First.slice(
             stream.ranks_of_deliveries(group, Some(consumer), ids_after(after))?,
-            0..self.deliveries_max(member),
+            0..self.deliveries_max(member, delivered),
         );
         let mut entries = Vec::new();
         for (id, delivery) in stream.deliveries(group, Some(consumer), ranks)? {
@@ -176,8 +185,8 @@ pub(super) fn read(arguments: &[Bytes], view: &mut Overlay, has_group: bool) -> 
     for (name, &start) in read.names.iter().zip(&starts) {
         let mut stream = open(view, name, Kind::Stream)?;
         let entries = match (read.member, start) {
-            (Some(member), None) => read.deliver_new(&mut stream, member)?,
-            (Some(member), Some(after)) => read.deliver_again(&mut stream, member, after)?,
+            (Some(member), None) => read.deliver_new(&mut stream, member, count)?,
+            (Some(member), Some(after)) => read.deliver_again(&mut stream, member, after, count)?,
             (None, after) => entries_after(&stream, after.unwrap_or_default(), read.count)?,
         };
         count += entries.len() as u64;

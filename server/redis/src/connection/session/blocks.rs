@@ -43,6 +43,7 @@ impl Session {
             return None;
         }
         let mut transaction = Transaction::default();
+        transaction.is_merged = true;
         for invocation in blocks.iter().flatten() {
             // A failure breaks the transaction, which then has no effects.
             let _ = transaction.queue(call.client(), *invocation).await;
@@ -68,7 +69,7 @@ impl Session {
         Some(blocks.iter().map(|block| block.len() + 2).sum())
     }
 
-    /// Asks this node's replica whether the bucket has a history. Asking the leader would cost another round trip.
+    /// Asks this node's replica whether the bucket has a history. If the replica lags, the executor refuses the blocks.
     async fn has_history(&self, call: &Call) -> Result<bool, Error> {
         let state = states::of_bucket(call.backend().node()?, ReadMode::Local, &self.bucket).await?;
         Ok(state.is_some_and(|state| state.history.is_some()))

@@ -13,9 +13,9 @@ use super::Session;
 use crate::commands::{Action, Invocation, is, key};
 use crate::connection::batch::{self, Batch};
 use crate::connection::subscriptions::publish;
-use crate::connection::task::Encoded;
+use crate::connection::task::{self, Encoded};
 use crate::connection::tracking::Options;
-use crate::connection::transaction::{Transaction, Watched};
+use crate::connection::transaction::{Transaction, Watched, WatchedKey};
 use crate::databases::is_unwritten;
 use crate::hub;
 use crate::refusal::Refusal;
@@ -28,7 +28,12 @@ impl Session {
             let keys: Vec<Key> = names.iter().map(key).collect::<Result<_, _>>()?;
             Watched::check_count(keys.len())?;
             let versions = versions_of(call, &self.bucket, &keys).await?;
-            self.watched.add(call.client(), &self.bucket, keys.into_iter().zip(versions))
+            let found = keys.into_iter().zip(versions).map(|(key, version)| WatchedKey { key, version, mark: 0 });
+            let (mut absent, present): (Vec<_>, Vec<_>) = found.partition(|found| found.version == Version(0));
+            if !absent.is_empty() {
+                task::begin_watch(call, &self.bucket, &mut absent).await?;
+            }
+            self.watched.add(call.client(), &self.bucket, present.into_iter().chain(absent))
         };
         added.await.inspect_err(|_| self.watched.fail()).map(|()| Value::OK)
     }
@@ -54,7 +59,7 @@ impl Session {
         &mut self,
         call: &Call,
         mut transaction: Transaction,
-        watched: &[(Key, Version)],
+        watched: &[WatchedKey],
     ) -> Result<Option<Vec<Value>>, Error> {
         let mut memory = std::mem::take(&mut transaction.memory);
         memory.complete();
@@ -72,6 +77,7 @@ impl Session {
             protocol: self.protocol,
             invocations: &on_keys,
             watched: Some(watched),
+            is_merged: transaction.is_merged,
             unsent_pops: None,
             follows_pop: std::mem::take(&mut self.has_popped),
         };

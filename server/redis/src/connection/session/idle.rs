@@ -90,6 +90,7 @@ impl Session {
             protocol: *protocol,
             invocations,
             watched: None,
+            is_merged: false,
             unsent_pops: connection.unsent_pops(),
             follows_pop: false,
         };

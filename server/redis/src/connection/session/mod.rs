@@ -299,6 +299,7 @@ impl Session {
                 protocol,
                 invocations: &invocations,
                 watched: None,
+                is_merged: false,
                 unsent_pops,
                 follows_pop: false,
             };

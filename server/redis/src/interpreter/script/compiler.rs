@@ -17,6 +17,7 @@ use crate::refusal::Refusal;
 const DEPTH_MAX: usize = 1_200;
 
 pub(super) fn compile(lua: &Lua, source: &[u8]) -> Result<Function, Refusal> {
+    let source = &*without_newer_escapes(source);
     check(source)?;
     // The optimizer copies a constant string to each use of it, which can take minutes and gigabytes.
     // A comment such as `--!optimize 2` turns it on, unless a statement comes first.
@@ -33,6 +34,34 @@ pub(super) fn compile(lua: &Lua, source: &[u8]) -> Result<Function, Refusal> {
         let is_limit = OF_LUAU.iter().any(|part| message.contains(part));
         if is_limit { Refusal::limit(message) } else { Refusal::error(message) }
     })
+}
+
+/// Removes the backslash from `\x`, `\u` and `\z` in quoted strings. In Lua 5.1, they stand for their letters.
+fn without_newer_escapes(source: &[u8]) -> Cow<'_, [u8]> {
+    let is_newer = |letter: Option<&u8>| matches!(letter, Some(b'x' | b'u' | b'z'));
+    if !memchr::memchr_iter(b'\\', source).any(|at| is_newer(source.get(at + 1))) {
+        return Cow::Borrowed(source);
+    }
+    let mut converted = Vec::with_capacity(source.len());
+    let mut tokens = Tokens { rest: source, braces: Vec::new() };
+    while !tokens.rest.is_empty() {
+        let before = tokens.rest;
+        tokens.skip_blanks();
+        converted.extend(&before[..before.len() - tokens.rest.len()]);
+        let before = tokens.rest;
+        tokens.next();
+        let token = &before[..before.len() - tokens.rest.len()];
+        let is_quoted = matches!(token.first(), Some(b'"' | b'\''));
+        let mut bytes = token.iter();
+        while let Some(&byte) = bytes.next() {
+            let escaped = if is_quoted && byte == b'\\' { bytes.next() } else { None };
+            if !is_newer(escaped) {
+                converted.push(byte);
+            }
+            converted.extend(escaped);
+        }
+    }
+    Cow::Owned(converted)
 }
 
 fn check(source: &[u8]) -> Result<(), Refusal> {

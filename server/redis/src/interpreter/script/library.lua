@@ -7,7 +7,8 @@ local find_text, meet_limit = ...
 local error, getmetatable, pcall, rawget, select = error, getmetatable, pcall, rawget, select
 local rawlen, tonumber, tostring, type, unpack = rawlen, tonumber, tostring, type, unpack
 local find, split = string.find, string.split
-local abs, index_of, move, sort = math.abs, table.find, table.move, table.sort
+local abs, modf, sign = math.abs, math.modf, math.sign
+local index_of, move, sort = table.find, table.move, table.sort
 
 -- The most comparisons of bytes that one step may take, and the most elements that one call moves.
 local COMPARED_MAX = 2 ^ 28
@@ -190,12 +191,70 @@ function table.unpack(values, first, last)
 end
 _G.unpack = table.unpack
 
--- Lua 5.1 cuts a bound off after 32 bits. Luau takes it for the lowest number.
-local random = math.random
+-- The generator of Redis is `lrand48`. Its 48 bits are kept in two halves, so that each product is exact.
+local HALF, RANDOM_MAX = 2 ^ 24, 2 ^ 31 - 1
+local high, low = 0, 0
+
+local function next_random()
+  local product = low * 0xECE66D + 0xB
+  high = (high * 0xECE66D + low * 0x5DE + product // HALF) % HALF
+  low = product % HALF
+  return (high * 2 ^ 7 + low // 2 ^ 17) % RANDOM_MAX / RANDOM_MAX
+end
+
+-- Converts an argument as C converts it to an integer of 32 bits.
+local function integer(value, position, name)
+  local number = tonumber(value)
+  if not number then
+    error(`bad argument #{position} to '{name}' (number expected, got {type(value)})`, 3)
+  end
+  return abs(number) < 2 ^ 63 and (modf(number) + 2 ^ 31) % 2 ^ 32 - 2 ^ 31 or 0
+end
+
+function math.randomseed(seed)
+  local bits = integer(seed, 1, 'randomseed') % 2 ^ 32
+  high, low = bits // 2 ^ 8, bits % 2 ^ 8 * 2 ^ 16 + 0x330E
+end
+
+-- Lua 5.1 cuts a bound off after 32 bits.
 function math.random(...)
-  local first, second = ...
-  if abs(tonumber(first or 0) or 0) >= 2 ^ 31 or abs(tonumber(second or 0) or 0) >= 2 ^ 31 then
+  local lower, upper = ...
+  if abs(tonumber(lower or 0) or 0) >= 2 ^ 31 or abs(tonumber(upper or 0) or 0) >= 2 ^ 31 then
     refuse('a bound of math.random has more than 32 bits', 2)
   end
-  return results(pcall(random, ...))
+  local fraction, count = next_random(), select('#', ...)
+  if count == 0 then
+    return fraction
+  elseif count > 2 then
+    error('wrong number of arguments', 2)
+  end
+  local first = count == 2 and integer(lower, 1, 'random') or 1
+  local last = integer(if count == 2 then upper else lower, count, 'random')
+  if first > last then
+    error(`bad argument #{count} to 'random' (interval is empty)`, 2)
+  end
+  return fraction * (last - first + 1) // 1 + first
+end
+
+-- Lua 5.1 takes no base.
+local log = math.log
+function math.log(number)
+  return results(pcall(log, number))
+end
+
+-- Luau takes a position beyond 32 bits for the lowest number.
+local POSITION_MAX = 2 ^ 30
+local function position(value)
+  return type(value) == 'number' and abs(value) > POSITION_MAX and sign(value) * POSITION_MAX or value
+end
+
+for _, name in { 'byte', 'sub' } do
+  local cut = string[name]
+  string[name] = function(text, first, last)
+    local is_plain = type(text) == 'string' and type(first) == 'number' and abs(first) < POSITION_MAX
+    if is_plain and (last == nil or type(last) == 'number' and abs(last) < POSITION_MAX) then
+      return cut(text, first, last)
+    end
+    return results(pcall(cut, text, position(first), position(last)))
+  end
 end

@@ -69,7 +69,9 @@ impl Converter<'_> {
         Ok(match value {
             mlua::Value::String(string) => Value::Bytes(self.bytes(string)?),
             mlua::Value::Integer(number) => Value::Integer(*number),
-            mlua::Value::Number(number) => Value::Integer(*number as i64),
+            // As on x86-64, where Redis gets the lowest integer for any number out of range.
+            mlua::Value::Number(number) if number.abs() < 2_f64.powi(63) => Value::Integer(*number as i64),
+            mlua::Value::Number(_) => Value::Integer(i64::MIN),
             mlua::Value::Boolean(truth) if self.protocol == Protocol::Resp3 => Value::Boolean(*truth),
             mlua::Value::Boolean(true) => Value::Integer(1),
             mlua::Value::Table(_) if depth == DEPTH_MAX => return Err(mlua::Error::runtime(TOO_LARGE)),

@@ -10,8 +10,15 @@ import { FORMATS } from "./formats.js";
  * Creates a form for the value of `entry`. Calls `done` with the new version, or without one if the
  * value was not changed.
  */
-export function editor({ bucket, key, entry, format, objects, done }) {
+export function editor({ bucket, key, entry, others, format, objects, done }) {
   let { version } = entry;
+  const ttlLeft = () => (entry.expires_ms > Date.now() ? entry.expires_ms - Date.now() : undefined);
+  /** Returns what the key had, and would lack if it were created again. */
+  const ended = () => {
+    if (others.lease) return "lease";
+    if (others.lock) return "session";
+    return entry.expires_ms && !ttlLeft() ? "time to live" : null;
+  };
   const form = FORMATS[format].edit(entry.value) === null ? FORMATS.hex : FORMATS[format];
   const text = h("textarea", { rows: 14, "aria-label": `Value as ${form.label}`, spellcheck: "false" });
   text.value = form.edit(entry.value);
@@ -22,7 +29,7 @@ export function editor({ bucket, key, entry, format, objects, done }) {
   const save = async (event) => {
     event?.preventDefault();
     try {
-      done(await write(bucket, key, version, form.read(text.value, entry.value)));
+      done(await write(bucket, key, version, form.read(text.value, entry.value), version === 0 ? ttlLeft() : undefined));
     } catch (error) {
       render(
         errorBox,
@@ -52,6 +59,7 @@ export function editor({ bucket, key, entry, format, objects, done }) {
           ? "The key has another value now. Yours is still in the field above."
           : "The key was deleted. Your value is still in the field above.",
       ),
+      !current && ended() && h("p", {}, `Its ${ended()} does not come back. "Save mine" creates a new key without it, which stays until somebody deletes it or the bucket's own time to live ends.`),
       current && h("pre", { tabindex: 0, "aria-label": "The other value" }, theirs),
       h(
         "footer",

@@ -165,7 +165,7 @@ export function showEntry(container, { bucket, key, deleted, signal }) {
     };
     render(actions);
     const edited = format === "object" ? bestFormat(entry.value) : format;
-    replace(content, lockWarning(others), editor({ bucket, key, entry, format: edited, objects, done }));
+    replace(content, lockWarning(others), editor({ bucket, key, entry, others, format: edited, objects, done }));
   };
 
   // Both dialogs act on the version that the user saw, although the view behind them is updated.

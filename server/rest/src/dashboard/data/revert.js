@@ -1,7 +1,7 @@
 // The dialogs of a revert: the state to return to, what would change, and what was done.
 
 import { get } from "../parts/api.js";
-import { dialog, field } from "../parts/dialog.js";
+import { check, dialog, field } from "../parts/dialog.js";
 import { h, notice, render } from "../parts/dom.js";
 import { count, counted, moment } from "../parts/format.js";
 import { errorMessage } from "../parts/problem.js";
@@ -12,10 +12,17 @@ import { compareStates, keyOutside, versionAt, Writer } from "./states.js";
 const SHOWN_MAX = 50;
 const PROGRESS_KEYS = 1000;
 const EFFECTS = { added: "comes back", changed: "changes", deleted: "is deleted" };
+const LEFT_OUT = {
+  expired: "whose earlier value has expired, or had a lease",
+  held: "that a lease or a lock holds",
+  expiring: "with a time to live, which may be locks",
+};
 const WOULD_BE_EMPTY = "This bucket is protected, and the revert would leave it empty.";
 
 const describe = (bucket, signal) => get(`v1/buckets/${encodeURIComponent(bucket)}`, { signal });
 const nameOf = (key) => printable(encode(bytesOf(key)));
+const leftOut = (counts) =>
+  Object.entries(LEFT_OUT).flatMap(([effect, why]) => (counts[effect] ? `Not reverted: ${counted(counts[effect], "key")} ${why}.` : []));
 
 /** Gives the keys with a prefix the values of an earlier state, after it has shown the changes. */
 export async function revert(bucket, prefix) {
@@ -27,6 +34,7 @@ export async function revert(bucket, prefix) {
     fields: [
       h("p", {}, which, " get the values of an earlier state. You see the changes first."),
       field("Return to", when, ["A version, or a time such as 10m ago or 2026-12-24T18:30:00Z. ", reach]),
+      check("Also keys that have a time to live now", { name: "expiring" }, "Such a key may be a lock, which would get a second holder."),
     ],
     label: "Show the changes",
     prepare: async (_, signal) => {
@@ -36,7 +44,11 @@ export async function revert(bucket, prefix) {
       render(reach, `The history has the versions ${first_version} to ${version}, since ${moment(first_ms)}.`);
       return true;
     },
-    action: async ({ to }) => ({ to: await versionAt(bucket, to.trim()), from: await versionAt(bucket, "now") }),
+    action: async ({ to, expiring }) => ({
+      to: await versionAt(bucket, to.trim()),
+      from: await versionAt(bucket, "now"),
+      expiring: Boolean(expiring),
+    }),
   });
   if (!versions) return;
   const result = await confirm({ bucket, prefix, ...versions });
@@ -58,7 +70,7 @@ function confirm(states) {
     prepare: async (submit, signal) => {
       selection = { ...states, signal };
       plan = await makePlan(selection, (keys) => render(summary, `Comparing: ${count(keys)} keys so far…`));
-      const { added, changed, deleted, expired } = plan.counts;
+      const { added, changed, deleted } = plan.counts;
       const total = added + changed + deleted;
       const numbers = `${count(added)} to come back, ${count(changed)} to change, ${count(deleted)} to delete.`;
       render(summary, total > 0 ? h("strong", {}, numbers) : "There is nothing to revert.");
@@ -66,7 +78,7 @@ function confirm(states) {
       render(
         notes,
         total > SHOWN_MAX && `These are the first ${SHOWN_MAX}; drey revert --dry-run lists all. `,
-        expired > 0 && `Not reverted: ${counted(expired, "key")} whose earlier value has expired. `,
+        leftOut(plan.counts).map((sentence) => `${sentence} `),
         total > 0 && "Keys that somebody changes from now on stay as they are.",
       );
       if (plan.empties && (await describe(states.bucket, signal)).is_protected) throw new Error(WOULD_BE_EMPTY);
@@ -79,7 +91,7 @@ function confirm(states) {
 
 /** Counts the differences, and finds a key that the bucket has afterwards: `remaining`. */
 async function makePlan(selection, onProgress) {
-  const counts = { same: 0, added: 0, changed: 0, deleted: 0, expired: 0 };
+  const counts = { same: 0, added: 0, changed: 0, deleted: 0, expired: 0, held: 0, expiring: 0 };
   const shown = [];
   let remaining;
   let keys = 0;
@@ -109,7 +121,7 @@ function item({ bucket, signal }, { key, before, after, effect }) {
 }
 
 /** Writes the differences, until the dialog is closed. Returns what to tell the user. */
-async function write(selection, { remaining, empties }, onProgress) {
+async function write(selection, { remaining, empties, counts }, onProgress) {
   const { bucket, from, to, signal } = selection;
   const { is_protected, default_ttl_ms, had_default_ttl } = await describe(bucket, signal);
   if (is_protected && empties) throw new Error(WOULD_BE_EMPTY);
@@ -134,9 +146,10 @@ async function write(selection, { remaining, empties }, onProgress) {
     if (signal.aborted) notice(`Stopped. ${done} ${undo}`);
     return { title: "The revert has stopped", sentences: [errorMessage(error), `${done} ${undo}`] };
   }
-  const sentences = [`Reverted ${counted(writer.written, "key")} to version ${to}. ${undo}`];
-  if (writer.conflicts === 0) return { title: "Reverted", sentences };
+  const sentences = [`Reverted ${counted(writer.written, "key")} to version ${to}. ${undo}`, ...leftOut(counts)];
+  const partly = "Some keys were not reverted";
+  if (writer.conflicts === 0) return { title: counts.held + counts.expiring > 0 ? partly : "Reverted", sentences };
   const changed = `Somebody has changed or locked ${counted(writer.conflicts, "key")} meanwhile, such as `;
   sentences.push([changed, h("code", {}, nameOf(writer.firstConflict)), ". These changes were kept."]);
-  return { title: "Some keys were not reverted", sentences };
+  return { title: partly, sentences };
 }

@@ -18,18 +18,28 @@ export async function versionAt(bucket, at) {
   return (await get(`${path(bucket)}/keys`, { query: { at, keys_only: true, limit: 1 } })).at_version;
 }
 
-/** Yields the entries with a prefix at a version. Keys and values stay as the node has sent them. */
-async function* entriesAt({ bucket, prefix, signal }, at_version) {
+/** Yields the entries of a listing of the selected keys at a version. Keys and values stay as the node has sent them. */
+async function* listed(listing, { bucket, prefix, key, signal }, at_version) {
+  const range = key ? { start: { encoded: key }, end: { encoded: `${key}%00` } } : { prefix: prefix ? { encoded: prefix } : null };
   let next;
   do {
-    const query = { prefix: prefix ? { encoded: prefix } : null, at_version, next };
-    const page = await get(`${path(bucket)}/keys`, { query, signal });
+    const page = await get(`${path(bucket)}/${listing}`, { query: { ...range, at_version, next }, signal });
     const now = Date.now();
     for (const entry of page.entries) {
       yield { ...entry, bytes: bytesOf(entry.key), expires_ms: entry.ttl_ms ? now + entry.ttl_ms : null };
     }
     next = page.next;
   } while (next);
+}
+
+/** Yields the selected entries at a version, with their flags and what holds them. */
+async function* entriesAt(selection, version) {
+  const allFlagged = listed("flags", selection, version);
+  let flagged = (await allFlagged.next()).value;
+  for await (const entry of listed("keys", selection, version)) {
+    while (flagged && order(flagged.bytes, entry.bytes) < 0) flagged = (await allFlagged.next()).value;
+    yield flagged && order(flagged.bytes, entry.bytes) === 0 ? { ...flagged, ...entry } : { flags: "0", ...entry };
+  }
 }
 
 function order(one, other) {
@@ -40,14 +50,19 @@ function order(one, other) {
 function areEqual(one, other) {
   if (one.version === other.version) return true;
   const isSameValue = typeof one.value === "string" ? one.value === other.value : one.value.base64 === other.value.base64;
-  return isSameValue && Math.abs((one.expires_ms ?? 0) - (other.expires_ms ?? 0)) < EXPIRY_ERROR_MS;
+  return isSameValue && one.flags === other.flags && Math.abs((one.expires_ms ?? 0) - (other.expires_ms ?? 0)) < EXPIRY_ERROR_MS;
 }
 
-/** Returns what a revert does with a key. A lock or a session whose time has ended must not come back. */
-function effectOf(before, after) {
+/**
+ * Returns what a revert does with a key. What has ended must not come back, nor outlive its holder. A key with a time
+ * to live may be a lock, so it only changes if it is named, or with `expiring`.
+ */
+function effectOf(before, after, { key, expiring }) {
   if (before && after && areEqual(before, after)) return "same";
+  if (before?.is_held) return "held";
+  if (after?.ttl_ms === 1 || after?.ends_with_holder) return "expired";
+  if (before?.ttl_ms && !key && !expiring) return "expiring";
   if (!after) return "deleted";
-  if (after.ttl_ms === 1) return "expired";
   return before ? "changed" : "added";
 }
 
@@ -64,7 +79,7 @@ export async function* compareStates(selection) {
     const side = old && fresh ? order(old.bytes, fresh.bytes) : old ? -1 : 1;
     const before = side <= 0 ? old : null;
     const after = side >= 0 ? fresh : null;
-    yield { key: (before ?? after).key, before, after, effect: effectOf(before, after) };
+    yield { key: (before ?? after).key, before, after, effect: effectOf(before, after, selection) };
     if (before) old = (await olds.next()).value;
     if (after) fresh = (await news.next()).value;
   }

@@ -6,11 +6,19 @@ import { dialog } from "../parts/dialog.js";
 import { h, notice, render } from "../parts/dom.js";
 import { bytes, moment, time } from "../parts/format.js";
 import { errorMessage } from "../parts/problem.js";
-import { read, write } from "./entries.js";
+import { Conflict, read } from "./entries.js";
 import { bytesOf } from "./keys.js";
+import { compareStates, versionAt, Writer } from "./states.js";
 
 const PAGE_VERSIONS = 10;
 export const REMOVALS = { delete: "deleted", expire: "expired", clear: "deleted with all keys" };
+
+/** Why a version cannot be restored, for each effect of a revert that writes nothing. */
+const REFUSALS = {
+  same: "The key has this value already.",
+  expired: "This version has expired, or had a lease, so it does not come back.",
+  held: "A lease or a lock holds this key, so it stays as it is.",
+};
 
 const storedValue = (version) => (version?.kind === "put" ? bytesOf(version.value) : null);
 const stored = (version) => version && { version: version.version, value: storedValue(version) };
@@ -45,18 +53,29 @@ export function showVersions(container, { bucket, key, objects, signal }) {
 
   const restore = (version) => {
     const preview = h("div");
-    let current;
+    let difference;
+    let writer;
     return dialog({
       title: `Restore version ${version.version}?`,
-      fields: [h("p", {}, "The key gets this value again, as a new version."), preview],
+      fields: [h("p", {}, "The key gets this value and its expiry again, as a new version."), preview],
       label: "Restore",
       prepare: async (_, signal) => {
-        current = await read(bucket, key, { signal });
+        const { history, default_ttl_ms, had_default_ttl } = await get(path, { signal });
+        // The oldest value was written before the history began.
+        const to = Math.max(version.version, history.first_version);
+        const from = await versionAt(bucket, "now");
+        difference = (await compareStates({ bucket, key, from, to, signal }).next()).value;
+        if (difference?.after?.version !== version.version) throw new Error("The history no longer has this version.");
+        if (difference.effect in REFUSALS) throw new Error(REFUSALS[difference.effect]);
+        writer = new Writer(bucket, Boolean(default_ttl_ms), had_default_ttl, to);
+        const current = difference.before && stored({ ...difference.before, kind: "put" });
         render(preview, await objects.difference(current, stored(version), { hasButton: false }));
         return true;
       },
       action: async () => {
-        await write(bucket, key, current?.version ?? 0, storedValue(version), version.ttl_ms);
+        await writer.push(difference);
+        await writer.flush();
+        if (writer.written === 0) throw new Conflict(await read(bucket, key));
         notice(`Restored version ${version.version}`);
       },
     });

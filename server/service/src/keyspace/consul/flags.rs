@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drey_client::proto::{
     FlaggedEntry, PutWithFlagsRequest, PutWithFlagsResponse, ScanFlagsRequest, ScanFlagsResponse,
 };
-use drey_core::internal::locks::{Action, Guard, GuardedOp, Locking};
+use drey_core::internal::locks::{Action, Behavior, Guard, GuardedOp, Locking};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::ReadMode::Linearizable;
 use drey_core::operation::WriteId;
@@ -88,7 +88,7 @@ async fn scan_flags_at(keyspace: ConsulKeyspace<'_>, keys: &[&Key], at: Version)
 /// `Buckets.PutWithFlags`.
 pub async fn put_with_flags(call: &Call, request: PutWithFlagsRequest) -> Result<PutWithFlagsResponse, Error> {
     check_count(request.entries.len())?;
-    let put = |FlaggedEntry { key, value, flags }| {
+    let put = |FlaggedEntry { key, value, flags, .. }| {
         Ok(unguarded(Key::new(key)?, Action::Put { value, flags, locking: Locking::Keep }))
     };
     let ops = request.entries.into_iter().map(put).collect::<Result<_, Error>>()?;
@@ -99,16 +99,43 @@ pub async fn put_with_flags(call: &Call, request: PutWithFlagsRequest) -> Result
 /// `Buckets.ScanFlags`.
 pub async fn scan_flags(call: &Call, request: ScanFlagsRequest) -> Result<ScanFlagsResponse, Error> {
     let name = BucketName::new(request.bucket)?;
-    let query = without_values(KeyRange::new(Some(request.start), request.end)?, None);
-    let (_, found) = ConsulKeyspace::open(call, &name).await?.0.page(Linearizable, query).await?;
-    let flagged = found.entries.into_iter().filter(|found| found.attributes.flags != 0);
-    let entries =
-        flagged.map(|found| FlaggedEntry { key: found.entry.key, value: Bytes::new(), flags: found.attributes.flags });
-    Ok(ScanFlagsResponse { entries: entries.collect(), next: found.rest.and_then(|rest| rest.start) })
+    let at = request.at_version.map(Version);
+    let query = without_values(KeyRange::new(Some(request.start), request.end)?, at);
+    let keyspace = ConsulKeyspace::open(call, &name).await?;
+    let (entries, next) = match keyspace.0.page(Linearizable, query.clone()).await {
+        Err(error) if matches!(error.plain(), Error::Compacted(_)) => hidden_page(keyspace, query).await?,
+        read => read.map(|(_, found)| (found.entries, found.rest.and_then(|rest| rest.start)))?,
+    };
+    let flagged = |found: KeyValue| FlaggedEntry {
+        flags: found.attributes.flags,
+        is_held: is_held(&found),
+        ends_with_holder: is_held(&found) && found.attributes.lock != Some(Behavior::Release),
+        key: found.entry.key,
+        value: Bytes::new(),
+    };
+    let entries = entries.into_iter().map(flagged).filter(|entry| entry.flags != 0 || entry.is_held).collect();
+    Ok(ScanFlagsResponse { entries, next, at_version: request.at_version })
+}
+
+/// Reads a page of a version that the compaction of a client has hidden, and the start of the next page.
+async fn hidden_page(keyspace: ConsulKeyspace<'_>, query: Query) -> Result<(Vec<KeyValue>, Option<Bytes>), Error> {
+    let transaction = Transaction::new(Vec::new(), vec![TransactionOp::Scan(query.read)], Vec::new());
+    match keyspace.0.read(Linearizable, transaction).await?.1.results.pop() {
+        Some(TransactionResult::Scan { entries, more: false }) => Ok((entries, None)),
+        Some(TransactionResult::Scan { entries, more: true }) => {
+            let next = [&entries.last().ok_or_else(wrong_outcome)?.entry.key[..], &[0]].concat();
+            Ok((entries, Some(next.into())))
+        }
+        _ => Err(wrong_outcome()),
+    }
+}
+
+fn is_held(found: &KeyValue) -> bool {
+    found.lease != 0 || found.attributes.lock.is_some()
 }
 
 /// Makes a transaction, and then gives the keys that it has put the flags which they had at a version. Its
-/// comparisons fail if it would change a locked key, whose lock could then get a second holder.
+/// comparisons fail if it would change a key with a lease or a lock, which could then get a second holder.
 pub async fn write_with_former_flags(
     call: &Call,
     name: BucketName,
@@ -137,7 +164,7 @@ pub async fn write_with_former_flags(
             differing.push((Key::clone(key), flags));
         }
     }
-    let is_locked = |found: &Found| found.entries.iter().any(|found| found.attributes.lock.is_some());
+    let is_locked = |found: &Found| found.entries.iter().any(is_held);
     compare.extend(current.iter().position(is_locked).map(|at| (keys[at].clone(), Condition::Exists(false))));
     drop(current);
     keyspace.release_reply();

@@ -99,8 +99,12 @@ pub(super) fn cluster() -> Vec<Input> {
         call("Cluster/Admit", "an endless name", |_| AdmitRequest { name: endless(), undo: false }).refused("too long"),
         call("Cluster/Promote", "an endless region", |_| PromoteRequest { region: endless(), ..Default::default() })
             .refused("region"),
-        call("Cluster/ClaimPromotion", "an endless member", |_| ClaimPromotionRequest { member: endless() })
-            .refused("name"),
+        call("Cluster/ClaimPromotion", "an endless member", |_| ClaimPromotionRequest {
+            member: endless(),
+            ballot: u64::MAX,
+            vote: true,
+        })
+        .refused("name"),
         raw("drey.v1.Cluster/ReloadConfig", "unknown fields", ALL, |_| vec![empty_elements(1)]).refused("other fields"),
         call("Cluster/Backup", "one bucket again and again", |target| BackupRequest {
             buckets: vec![target.bucket.clone(); BATCH_OPS_MAX],

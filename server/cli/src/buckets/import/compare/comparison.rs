@@ -3,9 +3,10 @@
 use std::{fmt, io};
 
 use bytes::Bytes;
-use drey_client::proto::FlaggedEntry;
+use drey_client::proto::KeyRange;
 use drey_client::{Code, Error, Scan};
 use drey_core::limits::TTL_MS_MAX;
+use drey_core::name::after_prefix;
 use drey_io::runtime;
 use drey_rows::Row;
 use drey_service::collections::part_of;
@@ -14,6 +15,7 @@ use drey_service::text::duration;
 use super::fingerprint::{Digester, Fingerprint, TYPES};
 use super::piles::{OF_DREY, Pair, Piles};
 use crate::buckets::import::{Losses, MARK, Source, TIMEOUT_MIN, failed};
+use crate::keys::flags::Flags;
 use crate::output::printable;
 use crate::output::progress::Progress;
 use crate::{Context, Failure};
@@ -58,25 +60,6 @@ pub(in crate::buckets::import) struct Difference {
 impl fmt::Display for Difference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "`{}` {}", printable(&self.key), self.how)
-    }
-}
-
-/// Reads the flags of a bucket's keys beside a scan.
-struct Flags {
-    page: Vec<FlaggedEntry>,
-    next: Option<Bytes>,
-    end: Option<Bytes>,
-}
-
-impl Flags {
-    /// The keys must come in order.
-    async fn of(&mut self, bucket: &drey_client::Bucket, key: &Bytes) -> Result<u64, Error> {
-        while let Some(start) = self.next.take_if(|next| *next <= *key) {
-            let page = bucket.scan_flags(start, self.end.clone()).await?;
-            self.page = page.entries;
-            self.next = page.next;
-        }
-        Ok(self.page.binary_search_by(|entry| entry.key.cmp(key)).map_or(0, |at| self.page[at].flags))
     }
 }
 
@@ -170,11 +153,8 @@ impl Comparison {
             Ok(chunks) => (Digester::default(), chunks),
             Err(error) => return Ok(Err(error)),
         };
-        let mut flags = Flags {
-            page: Vec::new(),
-            end: drey_core::name::after_prefix(&self.prefix),
-            next: self.has_flags.then(|| self.prefix.clone()),
-        };
+        let range = KeyRange { start: Some(self.prefix.clone()), end: after_prefix(&self.prefix), prefix: None };
+        let mut flags = Flags::new(self.has_flags.then_some(range), None);
         loop {
             let chunk = match chunks.next_chunk().await {
                 Ok(Some(chunk)) => chunk,
@@ -184,7 +164,7 @@ impl Comparison {
             self.is_unfinished |= chunk.entries.iter().any(|entry| entry.key == MARK);
             for entry in chunk.entries.into_iter().filter(|entry| entry.key != MARK) {
                 let flags = match flags.of(bucket, &entry.key).await {
-                    Ok(flags) => flags,
+                    Ok(flagged) => flagged.flags,
                     Err(error) => return Ok(Err(error)),
                 };
                 let print =

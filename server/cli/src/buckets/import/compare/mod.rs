@@ -83,7 +83,7 @@ impl Report {
         if output.is_json() {
             output.json(&self)?;
         } else {
-            self.left_out.lines().try_for_each(|line| output.line(&format!("cannot be in drey: {line}")))?;
+            self.left_out.lines().try_for_each(|line| output.line(&format!("left out: {line}")))?;
             let result = if count == 0 { "no difference".to_owned() } else { format_quantity(count, "difference") };
             output.line(&format!(
                 "compared {} with bucket `{}`: {result}",
@@ -112,7 +112,7 @@ impl CompareCommand {
             Box::pin(etcd::compare::with_running(context, &args, url, &mut report)).await?;
         } else if let Some(url) = consul::url(&args) {
             let download = consul::download(&args, url).await?;
-            report.notes = download.notes;
+            report.left_out = download.losses;
             compare_text(context, &download.args, Some(download.pipe), download.prefix.into(), &mut report).await?;
         } else if let Some(url) = RedisUrl::parse(&args, context.client.timeout())? {
             redis::comparison::compare(context, &args, &url, &mut report).await?;

@@ -49,6 +49,8 @@ struct Import<'a> {
     copy: Copy<'a>,
     /// Whether to switch without a signal.
     once: bool,
+    /// Whether to switch although programs may still use etcd.
+    ignores_programs: bool,
     /// Until the import has caught up, a signal just ends the process.
     signals: Option<Signals>,
     /// Whether to begin again, with the current keys.
@@ -86,6 +88,7 @@ pub(super) async fn import(
     let mut import = Import {
         copy,
         once: args.once,
+        ignores_programs: args.once && args.accept_losses,
         signals: None,
         is_overtaken: false,
         failures: 0,
@@ -213,7 +216,7 @@ impl Import<'_> {
                 Some(_) => return Ok(None),
             };
             let goal = self.copy.source.header_at(0).await?.revision;
-            let switches = switches && (self.once || self.has_stopped(goal).await?);
+            let switches = switches && (self.ignores_programs || self.has_stopped(goal).await?);
             let next_check = Instant::now() + if switches || reported.is_none() { Duration::ZERO } else { CHECK_EVERY };
             while copied < goal || Instant::now() < next_check {
                 let deadline = if copied < goal { Instant::now() + TIMEOUT_MIN } else { next_check };
@@ -240,7 +243,7 @@ impl Import<'_> {
             if compares_all && is_verified {
                 continue;
             }
-            if switches && is_verified && (self.once || self.quiet.allows_switch(goal, Instant::now())?) {
+            if switches && is_verified && (self.ignores_programs || self.quiet.allows_switch(goal, Instant::now())?) {
                 self.copy.update_leases(true).await?;
                 self.copy.renewals.warning().inspect(|warning| say(warning));
                 // Unlike the end itself, this fails if somebody else has ended the import.
@@ -299,7 +302,7 @@ fn explain(context: &Context, copy: &Copy, stopped: Stopped) -> Failure {
             Exit::Unavailable,
             "the import has not switched",
             "a program still writes to etcd",
-            "the same command, which continues; stop all writers before its signal",
+            "the same command, which continues; stop all writers first",
         ),
         Stopped::StillRenewed(id) => Failure::new(
             Exit::Unavailable,

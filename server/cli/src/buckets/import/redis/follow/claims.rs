@@ -207,7 +207,7 @@ impl<'a> Claims<'a> {
         let mut copied = 0;
         for Target { bucket, .. } in self.targets.values() {
             let failed = |error| cannot_import(self.context, bucket.name(), &error);
-            let mut keys = bucket.scan(Scan::all().keys_only(true)).await.map_err(failed)?;
+            let mut keys = bucket.scan(Scan::all().keys_only(true).consistent(false)).await.map_err(failed)?;
             while let Some(chunk) = keys.next_chunk().await.map_err(failed)? {
                 // A key whose time has ended keeps its last millisecond.
                 copied += chunk.entries.iter().filter(|it| it.ttl_ms != Some(1) && it.key != MARK).count() as u64;

@@ -35,7 +35,7 @@ impl Mark {
         if !self.is_complete {
             return Ok(None);
         }
-        let mut keys = bucket.scan(Scan::all().keys_only(true)).await?;
+        let mut keys = bucket.scan(Scan::all().keys_only(true).consistent(false)).await?;
         while let Some(chunk) = keys.next_chunk().await? {
             if let Some(entry) = chunk.entries.into_iter().find(|entry| entry.version > self.version) {
                 return Ok(Some(entry.key));

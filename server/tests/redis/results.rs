@@ -1,0 +1,73 @@
+//! Tests commands whose results depend on timing or on arithmetic. The expected ones are those of Valkey 9.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use super::server::Server;
+
+#[test]
+fn exec_aborts_if_a_watched_key_came_and_went() {
+    let server = Server::start();
+    let mut watcher = server.connect();
+    let mut other = server.connect();
+    for (writes, replies, outcome) in [
+        ("SET k v\r\nDEL k", "+OK :1", "*-1"),
+        ("RPUSH k v\r\nLPOP k", ":1 $1 v", "*-1"),
+        ("EVAL \"redis.call('SET', 'k', 1) return redis.call('DEL', 'k')\" 0", ":1", "*-1"),
+        ("SET other v\r\nDEL k", "+OK :0", "*1 :1"),
+    ] {
+        watcher.check("WATCH k", "+OK");
+        other.check(writes, replies);
+        watcher.check("MULTI\r\nINCR n\r\nEXEC", &format!("+OK +QUEUED {outcome}"));
+    }
+}
+
+#[test]
+fn no_read_after_the_end_of_a_ttl_returns_the_key() {
+    let server = Server::start();
+    let mut client = server.connect();
+    for (write, written, read, nothing) in [
+        ("SET k v PX 20", "+OK", "GET k", "$-1"),
+        ("SET k v PX 20", "+OK", "EXISTS k", ":0"),
+        ("SET k v PX 20", "+OK", "KEYS *", "*0"),
+        ("SET k v PX 20", "+OK", "DBSIZE", ":0"),
+        ("RPUSH k v\r\nPEXPIRE k 20", ":1 :1", "LRANGE k 0 -1", "*0"),
+        ("HSET k f v\r\nHPEXPIRE k 20 FIELDS 1 f", ":1 *1 :1", "HLEN k", ":0"),
+    ] {
+        for _ in 0..3 {
+            client.check(write, written);
+            sleep(Duration::from_millis(23));
+            client.check(read, nothing);
+        }
+    }
+}
+
+#[test]
+fn floats_keep_the_digits_of_a_long_double() {
+    let server = Server::start();
+    let mut client = server.connect();
+    for (before, by, sum) in [
+        ("1234567890123456", "1", "1234567890123457"),
+        ("9007199254740993", "0", "9007199254740993"),
+        ("0.1", "0.2", "0.3"),
+        ("10.5", "5.0e3", "5010.5"),
+    ] {
+        let reply = format!("${} {sum}", sum.len());
+        client.check(&format!("SET k {before}\r\nINCRBYFLOAT k {by}"), &format!("+OK {reply}"));
+        client.check(&format!("HSET h f {before}\r\nHINCRBYFLOAT h f {by}\r\nDEL h"), &format!(":1 {reply} :1"));
+    }
+}
+
+#[test]
+fn scripts_compute_as_in_lua_5_1() {
+    let server = Server::start();
+    let mut client = server.connect();
+    for (script, reply) in [
+        ("math.randomseed(1) return {math.random(1000), math.random(1000), math.random(1000)}", "*3 :42 :455 :419"),
+        ("return math.log(8, 2)", ":2"),
+        (r"return 'C:\\users\\x41'", "$10 C:usersx41"),
+        ("return 1 / 0", ":-9223372036854775808"),
+    ] {
+        client.check(&format!("EVAL \"{script}\" 0"), reply);
+    }
+}
