@@ -46,8 +46,6 @@ pub struct Scan {
     version: Version,
     /// The group's clock at the start of the scan, which decides what has expired.
     clock_ms: u64,
-    /// The earliest time from which it counts times to live.
-    state_ms: u64,
 }
 
 /// What a scan returns in the place of values. For a collection, that is always its summary.
@@ -160,7 +158,6 @@ impl Catalog {
             wanted,
             version,
             clock_ms,
-            state_ms: self.clock_ms,
         })
     }
 
@@ -249,7 +246,7 @@ impl Scan {
             Ok(ControlFlow::Continue(()))
         })?;
         self.advance(&page.last, page.entries.len() as u64);
-        let clock_ms = clock_ms.max(self.state_ms);
+        let clock_ms = clock_ms.max(self.clock_ms);
         if let Some(leases) = &self.leases {
             for PageEntry { header, .. } in page.entries.iter_mut().filter(|it| it.header.lineage.deleting_lease() != 0)
             {

@@ -294,7 +294,8 @@ fn answer_within_limit(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock
 }
 
 /// Answers a read that has a single reply.
-fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> Answer {
+fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, read_ms: u64) -> Answer {
+    let clock_ms = read_ms.max(catalog.clock_ms);
     let answer = match read {
         ReadOp::Get { bucket, key, .. } => catalog.get(store, bucket, key, clock_ms)?,
         ReadOp::GetMany { bucket, keys, .. } => catalog.get_many(store, bucket, (keys, read.bytes_max()), clock_ms)?,
@@ -335,7 +336,7 @@ fn answer(catalog: &Catalog, store: &dyn Read, read: &ReadOp, clock_ms: u64) -> 
         | ReadOp::Changes { .. }
         | ReadOp::ChangesEnd => unreachable!("scans have cursors, and the worker reads changes"),
     };
-    Ok(answer.map(|reply| catalog.await_expiry(read, Some(&reply), clock_ms).unwrap_or_else(|| read.bound(reply))))
+    Ok(answer.map(|reply| catalog.await_expiry(read, Some(&reply), read_ms).unwrap_or_else(|| read.bound(reply))))
 }
 
 /// Ends a read at the first key whose record is too large, with an error that nobody sees.

@@ -76,6 +76,7 @@ impl Cursor {
     /// Reads from its own view, or from `latest` if it needs none.
     pub(super) fn page(mut self, latest: &StateView, clock_ms: u64) -> Result<ReadPage, Failure> {
         let group = self.group;
+        let clock_ms = latest.catalog(group).map_or(clock_ms, |catalog| clock_ms.max(catalog.clock_ms));
         let ((entries, end), version) = match &mut self.position {
             Position::Keys(view, scan) => (scan.next_page(&*view.store, clock_ms)?, scan.version()),
             Position::Count(view, scan, tallied) => {

@@ -127,7 +127,7 @@ fn no_flipped_bit_changes_records() {
     let bytes: Vec<u8> = (0..300u32).map(|i| (i.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     let mut node = settled(16 << 10, &bytes);
     let good = recover(&node.disk).expect("nothing is broken");
-    let (mut refused, mut harmless) = (0, 0);
+    let [mut refused, mut corrected, mut harmless] = [0; 3];
     let segments: Vec<(SegmentId, usize)> =
         node.disk.files.iter().map(|(segment, file)| (*segment, file.seen().len())).collect();
     for (segment, bytes) in segments {
@@ -140,13 +140,13 @@ fn no_flipped_bit_changes_records() {
                 }
                 Ok(recovered) => {
                     assert!(recovered.groups == good.groups, "{segment} at {byte}");
-                    harmless += 1;
+                    *(if recovered.tails.is_empty() { &mut harmless } else { &mut corrected }) += 1;
                 }
             }
             node.disk.flip(segment, byte, byte % 8);
         }
     }
-    assert!(refused > 10_000 && harmless > 10_000, "{refused} {harmless}");
+    assert!(refused > 100 && corrected > 10_000 && harmless > 10_000, "{refused} {corrected} {harmless}");
 }
 
 /// Found by the fuzzer: entries that were pushed together fill five batches, and two of these are
