@@ -99,9 +99,14 @@ trait Parser {
     /// Names the form of the file.
     fn form(&self) -> String;
 
-    /// Returns the flags of the last row, if it is one of Consul.
+    /// Returns the flags of the last row, if it names any or is one of Consul.
     fn flags(&self) -> Option<u64> {
         None
+    }
+
+    /// Returns whether the rows so far are an export of Consul.
+    fn is_of_consul(&self) -> bool {
+        false
     }
 
     /// Returns whether the rows so far are an export of etcdctl.
@@ -142,10 +147,15 @@ impl<'a> Rows<'a> {
         check(&row).map(|()| Some(row)).map_err(|why| self.text.error(why))
     }
 
-    /// Returns the flags of the last row, if it is one of Consul. They are 0 without `Options::keeps_flags`.
+    /// Returns the flags of the last row, if it names any or is one of Consul. They are 0 without `Options::keeps_flags`.
     #[doc(hidden)]
     pub fn flags(&self) -> Option<u64> {
         self.parser.flags()
+    }
+
+    /// Returns whether the rows so far are an export of Consul.
+    pub fn is_of_consul(&self) -> bool {
+        self.parser.is_of_consul()
     }
 
     /// Returns whether the rows so far are an export of etcdctl.

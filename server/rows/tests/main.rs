@@ -185,7 +185,8 @@ fn rows_without_flags_are_not_stored_for_consul_before_their_format_is_named() {
 #[test]
 fn keys_expiries_and_flags_that_do_not_arrive_are_losses() {
     let page = |more: &str| format!(r#"{{"entries":[{{"key":"a","value":"b"}}],"next":{more}}}"#);
-    let etcd = |lease| format!(r#"[{{"key":"YQ==","create_revision":1,"mod_revision":1,"lease":{lease}}}]"#);
+    let etcd =
+        |lease| format!(r#"[{{"key":"YQ==","value":"YQ==","create_revision":1,"mod_revision":1,"lease":{lease}}}]"#);
     for (file, is_loss) in [
         ("key,value,Expires At\na,b,2030-01-01\n", true),
         ("key,value,Expires At\na,b,\n", false),
@@ -194,6 +195,9 @@ fn keys_expiries_and_flags_that_do_not_arrive_are_losses() {
         (r#"[{"key":"a","value":"b","expiry":null,"note":1}]"#, false),
         (r#"[{"key":"a","value":"","flags":7}]"#, true),
         (r#"[{"Key":"a","Value":null,"Flags":0,"Session":"adf4238a"}]"#, true),
+        (r#"{"items":[{"key":"a","value":"b"}],"hasMore":true}"#, true),
+        (r#"{"items":[{"key":"a","value":"b"}],"has_more":false,"next_cursor":""}"#, false),
+        (r#"[{"key":"YQ==","create_revision":1,"mod_revision":1}]"#, true),
         (&etcd(7), true),
         (&etcd(0), false),
         (&page("\"x\""), true),

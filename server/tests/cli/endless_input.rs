@@ -62,7 +62,7 @@ async fn files_and_stdin_are_measured_while_they_are_read() {
         ("$drey txn <txn.json", "250000"),
         ("$drey shell </dev/zero", "more than"),
         ("(echo 'SET k \"'; yes abcdefghijklmnopqrstuvwxyz) | $drey shell", "more than"),
-        ("$drey import /dev/zero", "more than"),
+        ("$drey import /dev/zero --encoding bytes", "more than"),
         ("$drey import bomb.gz", "more than"),
         ("yes , | tr -d '\\n' | $drey import - --format csv", "more than"),
         ("$drey import rows --resume", "more than"),

@@ -38,7 +38,7 @@ fn a_mistake_is_found_and_reverted() {
     for (options, left) in [
         ("--dry-run", json!(["a/color", "a/new", "a/size", "b", "lock"])),
         ("a/size --yes", json!(["a/color", "a/new", "b", "lock"])),
-        ("--prefix a/ --yes", json!(["b", "lock"])),
+        ("--prefix a/ --expiring --yes", json!(["b", "lock"])),
         ("--yes", json!(["lock"])),
     ] {
         run(&format!("revert config --to {good} {options}")).done();

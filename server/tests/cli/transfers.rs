@@ -115,7 +115,9 @@ fn an_import_that_would_lose_an_expiry_needs_consent() {
     let home = Home::new();
     let run = |line: &str| home.drey(&format!("{line} --server {}", cluster.servers()));
     home.write("list", "key,value,expires\na,b,2031-01-01\n");
-    run("import list").failed(5, &["`expires`", "nothing was imported", "--accept-losses"]);
+    let refused = run("import list");
+    let words = ["`expires`", "nothing was imported", "--accept-losses"];
+    assert!(refused.code == Some(5) && words.iter().all(|word| refused.err.contains(word)), "{refused:?}");
     assert_eq!(rows(&cluster, "default"), "");
     assert_eq!(run("import list --accept-losses").done().json()["left_out"]["count"], 1);
     assert_eq!(run("compare list").code, Some(3));

@@ -46,7 +46,7 @@ async fn a_scan_that_continues_in_a_new_view_keeps_the_version_of_the_first() {
     let puts = ["a", "b", "c"].into_iter().fold(Batch::new(), |batch, key| batch.put(key, "old"));
     let first = bucket.batch(puts).await.unwrap().version;
     cluster.nodes[0].fail_next(Fault::HangAfterFirstChunk);
-    let mut chunks = bucket.scan(Scan::all()).await.unwrap();
+    let mut chunks = bucket.scan(Scan::all().consistent(false)).await.unwrap();
     assert_eq!(chunks.next_chunk().await.unwrap().unwrap().entries.len(), 2);
     let changed = bucket.batch(Batch::new().put("a", "new").put("c", "new")).await.unwrap().version;
     cluster.restart(0);

@@ -104,7 +104,11 @@ fn a_lock_outlasts_reverts_default_ttls_and_evictions_and_is_released_in_a_full_
     site.write(&format!("PUT /v1/kv/lock?acquire={session}"), "");
     site.write("PUT /v1/kv/state", "bad");
     let reverted = site.run(&format!("revert consul --to {version} --yes"));
-    assert!(reverted.code == Some(3) && reverted.err.contains("locked 1 key"), "{}", reverted.err);
+    assert!(
+        reverted.code == Some(3) && reverted.err.contains("1 key that a lease or a lock holds"),
+        "{}",
+        reverted.err
+    );
     assert_eq!(site.key("state")["Value"], "Z29vZA==");
     site.run("update consul --ttl 1h").done();
     site.run("put consul lock a").done();

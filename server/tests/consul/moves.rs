@@ -8,7 +8,8 @@ use super::Site;
 fn an_import_keeps_flags_and_says_if_clients_would_not_see_it() {
     let source = Site::start();
     source.home.write("keys.json", json!([{"key": "app/a", "flags": u64::MAX, "value": "Ymx1ZQ=="}]).to_string());
-    let misplaced = source.run("import keys.json").noted(&["drey import consul keys.json"]);
+    assert!(source.run("import keys.json").err.contains("keys with flags"));
+    let misplaced = source.run("import keys.json --accept-losses").noted(&["drey import consul keys.json"]);
     assert!(misplaced.text().contains("Consul's clients do not see"));
     assert_eq!(source.run("import consul keys.json").done().json()["notes"], json!([]));
 
@@ -59,4 +60,30 @@ fn flags_and_sessions_survive_a_backup() {
     }
     assert_eq!(target.call("GET /v1/kv/?keys", "").json(200), json!(["release"]));
     assert_eq!(target.key("release")["Session"], Value::Null);
+}
+
+#[test]
+fn an_export_carries_flags_and_a_copy_does_not_drop_them_unasked() {
+    let site = Site::start();
+    site.write("PUT /v1/kv/plain", "v");
+    site.write("PUT /v1/kv/flagged?flags=7", "v");
+    site.run("export consul rows").done();
+    site.write("DELETE /v1/kv/?recurse", "");
+    site.run("import consul rows").done();
+    assert_eq!([&site.key("flagged")["Flags"], &site.key("plain")["Flags"]], [7, 0]);
+    site.run("compare consul rows").done();
+
+    assert!(site.run("copy consul default").err.contains("`flagged` has flags"));
+    site.run("copy consul default --accept-losses").done();
+}
+
+#[test]
+fn a_revert_leaves_the_holders_of_a_semaphore_alone() {
+    let site = Site::start();
+    let put = |holders: &str| site.write("PUT /v1/kv/.lock?flags=16210313421097356768", holders);
+    put("none");
+    let version = site.key(".lock")["ModifyIndex"].clone();
+    put("one");
+    assert_eq!(site.run(&format!("revert consul --to {version} --yes")).code, Some(3));
+    assert_eq!(site.key(".lock")["Value"], "b25l");
 }

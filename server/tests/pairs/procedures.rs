@@ -16,11 +16,11 @@ use crate::support::processes::Cluster;
 
 pub(super) const EVENTS: &[Event] = &[
     Event { name: "revert", prepare: |it| _ = it.redis(&["INCR k"]), run: revert },
-    Event { name: "copy", prepare: create_copy, run: |it| into_copy(it, &["copy @ @-copy"]) },
+    Event { name: "copy", prepare: create_copy, run: |it| into_copy(it, &["copy @ @-copy --accept-losses"]) },
     Event {
         name: "export json",
         prepare: create_copy,
-        run: |it| into_copy(it, &["export @ file", "import @-copy file"]),
+        run: |it| into_copy(it, &["export @ file", "import @-copy file --accept-losses"]),
     },
     Event {
         name: "export rdb",

@@ -14,7 +14,9 @@ fn exec_aborts_if_a_watched_key_came_and_went() {
         ("SET k v\r\nDEL k", "+OK :1", "*-1"),
         ("RPUSH k v\r\nLPOP k", ":1 $1 v", "*-1"),
         ("EVAL \"redis.call('SET', 'k', 1) return redis.call('DEL', 'k')\" 0", ":1", "*-1"),
-        ("SET other v\r\nDEL k", "+OK :0", "*1 :1"),
+        ("EVAL \"redis.call('SET', 'k', 1) redis.call('INCR', 'x') return redis.call('DEL', 'k')\" 0", ":1", "*-1"),
+        ("EVAL \"return redis.call('UNLINK', 'k')\" 0", ":0", "*1 :1"),
+        ("SET other v\r\nDEL k", "+OK :0", "*1 :2"),
     ] {
         watcher.check("WATCH k", "+OK");
         other.check(writes, replies);
@@ -63,7 +65,7 @@ fn scripts_compute_as_in_lua_5_1() {
     let server = Server::start();
     let mut client = server.connect();
     for (script, reply) in [
-        ("math.randomseed(1) return {math.random(1000), math.random(1000), math.random(1000)}", "*3 :42 :455 :419"),
+        ("math.randomseed(1) return {math.random(1000), math.random(1000), math.random(1000)}", "*3 :42 :455 :835"),
         ("return math.log(8, 2)", ":2"),
         (r"return 'C:\\users\\x41'", "$10 C:usersx41"),
         ("return 1 / 0", ":-9223372036854775808"),

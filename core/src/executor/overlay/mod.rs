@@ -83,7 +83,7 @@ pub struct Overlay {
     steps: Vec<Step>,
     /// The deletions of the current task that keep earlier pops from going back.
     deletions: Vec<(DeletedKey, TaskPosition)>,
-    /// The keys that the last task has created and deleted again.
+    /// The keys that the last task may have created and deleted again.
     passing_keys: Vec<Key>,
     pub(super) uses_collections: bool,
     /// The error for a task that writes, if the bucket is importing.
@@ -461,7 +461,7 @@ impl Overlay {
         steps.extend(operations.into_iter().map(Step::Op));
         self.passing_keys.clear();
         for (key, Pending { entry, head, keeps_ttl, .. }) in by_key {
-            if entry.is_none() && self.version(&key) == Some(Version(0)) {
+            if entry.is_none() && self.version(&key).is_none_or(|version| version == Version(0)) {
                 self.passing_keys.push(key.clone());
             }
             match keeps_ttl {

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
-use drey_client::{Code, Error, Scan, ScanStream};
+use drey_client::proto::ScanChunk;
+use drey_client::{Bucket, Code, Error, Scan, ScanStream};
 use drey_core::archive;
 use drey_core::name::BucketName;
 use drey_service::json;
@@ -18,7 +19,7 @@ use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 
 use super::checkpoint;
-use super::export_format::{Format, FormatName, RowFormat, is_gzip};
+use super::export_format::{FlagsByKey, Format, FormatName, RowFormat, is_gzip};
 use super::export_rdb::RdbExport;
 use crate::habits::elsewhere::Sought;
 use crate::habits::words;
@@ -144,6 +145,30 @@ async fn scan_of_rest(
     }
 }
 
+/// Returns the next chunk, with the flags that its keys have in `source_of_flags`.
+async fn next_chunk(
+    stream: &mut ScanStream,
+    source_of_flags: Option<&Bucket>,
+) -> Result<Option<(ScanChunk, FlagsByKey)>, Error> {
+    let Some(chunk) = stream.next_chunk().await? else { return Ok(None) };
+    let mut flags = FlagsByKey::new();
+    let (Some(bucket), Some(last)) = (source_of_flags, chunk.entries.last()) else { return Ok(Some((chunk, flags))) };
+    let end = Bytes::from([&last.key[..], b"\0"].concat());
+    let mut next = Some(chunk.entries[0].key.clone());
+    while let Some(start) = next {
+        let page = match bucket.scan_flags(start.clone(), Some(end.clone()), Some(stream.version())).await {
+            // The scan has kept its view, but the caller can no longer name that version.
+            Err(error) if matches!(error.code, Code::Compacted | Code::PermissionDenied) => {
+                bucket.scan_flags(start, Some(end.clone()), None).await?
+            }
+            page => page?,
+        };
+        flags.extend(page.entries.into_iter().filter(|entry| entry.flags != 0).map(|entry| (entry.key, entry.flags)));
+        next = page.next;
+    }
+    Ok(Some((chunk, flags)))
+}
+
 /// Returns the number of keys in the file, or `None` if the export must begin again.
 async fn attempt(
     context: &mut Context,
@@ -179,6 +204,9 @@ async fn attempt(
         None => (context.client.bucket(&name).scan(scan).await.map_err(unreadable)?, None),
     };
 
+    let has_flags = context.client.describe_bucket(&name).await.is_ok_and(|described| described.has_flags);
+    let source_of_flags = (has_flags && format == RowFormat::Json).then(|| context.client.bucket(&name));
+
     let cannot_write = |error: io::Error| Failure::local(&format!("cannot write {}", path.display()), &error);
     let output = match &before {
         None => OutputFile::create(&path),
@@ -203,8 +231,8 @@ async fn attempt(
     let started = Instant::now();
     let (mut saved, rows_before) = (started, state.rows);
     let outcome = loop {
-        let chunk = match stream.next_chunk().await {
-            Ok(Some(chunk)) => chunk,
+        let (chunk, flags) = match next_chunk(&mut stream, source_of_flags.as_ref()).await {
+            Ok(Some(flagged)) => flagged,
             Ok(None) => break Ok(()),
             Err(error) => break Err(error),
         };
@@ -216,7 +244,7 @@ async fn attempt(
             return Err(not_for_csv(context, &name));
         }
         state.rows += (chunk.entries.len() + chunk.parts.iter().filter(|part| !part.more).count()) as u64;
-        target.write(&format.chunk_lines(chunk)?).map_err(cannot_write)?;
+        target.write(&format.chunk_lines(chunk, &flags)?).map_err(cannot_write)?;
         state.last_key = stream.last_key().cloned().map_or(state.last_key, json::Bytes);
         progress.set(state.rows);
         if is_draft && saved.elapsed() >= SAVE_EVERY {

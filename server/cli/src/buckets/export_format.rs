@@ -1,8 +1,10 @@
 //! The formats that `drey export` writes.
 
+use std::collections::HashMap;
 use std::io;
 use std::path::Path;
 
+use bytes::Bytes;
 use clap::ValueEnum;
 use drey_client::proto::{Entry, ScanChunk};
 use drey_rdb::Dialect;
@@ -67,7 +69,13 @@ struct JsonLine<'a> {
     value: JsonBytes<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ttl_ms: Option<u64>,
+    /// With the name `flags`, a row would look like one of Consul, whose value is base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    consul_flags: Option<u64>,
 }
+
+/// The flags of those keys that have any.
+pub(crate) type FlagsByKey = HashMap<Bytes, u64>;
 
 impl RowFormat {
     /// Returns the start of a file.
@@ -76,20 +84,20 @@ impl RowFormat {
     }
 
     /// Returns the lines for a chunk of a scan, in the order of their keys.
-    pub(crate) fn chunk_lines(self, chunk: ScanChunk) -> io::Result<Vec<u8>> {
+    pub(crate) fn chunk_lines(self, chunk: ScanChunk, flags: &FlagsByKey) -> io::Result<Vec<u8>> {
         let (mut entries, mut lines) = (&chunk.entries[..], Vec::new());
         for part in chunk.parts {
             let part = part_of(part).map_err(io::Error::other)?;
             let before = entries.split_off(..entries.partition_point(|entry| entry.key < part.key.as_bytes()));
-            lines.extend(self.lines(before.unwrap_or_default())?);
+            lines.extend(self.lines(before.unwrap_or_default(), flags)?);
             serde_json::to_writer(&mut lines, &PartLine::new(&part, None))?;
             lines.push(b'\n');
         }
-        Ok([lines, self.lines(entries)?].concat())
+        Ok([lines, self.lines(entries, flags)?].concat())
     }
 
     /// Returns the lines for these entries.
-    pub(crate) fn lines(self, entries: &[Entry]) -> io::Result<Vec<u8>> {
+    pub(crate) fn lines(self, entries: &[Entry], flags: &FlagsByKey) -> io::Result<Vec<u8>> {
         let mut lines = Vec::new();
         for Entry { key, value, ttl_ms, .. } in entries {
             if self == RowFormat::Csv {
@@ -97,7 +105,12 @@ impl RowFormat {
             } else {
                 serde_json::to_writer(
                     &mut lines,
-                    &JsonLine { key: JsonBytes(key), value: JsonBytes(value), ttl_ms: *ttl_ms },
+                    &JsonLine {
+                        key: JsonBytes(key),
+                        value: JsonBytes(value),
+                        ttl_ms: *ttl_ms,
+                        consul_flags: flags.get(key).copied(),
+                    },
                 )?;
                 lines.push(b'\n');
             }
@@ -169,7 +182,7 @@ mod tests {
             let entry = |Row { key, value, ttl_ms, .. }| Entry { key, value, ttl_ms, ..Entry::default() };
             let entries: Vec<Entry> = rows.iter().cloned().map(entry).collect();
             for format in [RowFormat::Json, RowFormat::Csv] {
-                let text = String::from_utf8([format.header(), &format.lines(&entries)?].concat())?;
+                let text = String::from_utf8([format.header(), &format.lines(&entries, &FlagsByKey::new())?].concat())?;
                 let marked = format!("\u{feff}{text}");
                 let wide: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
                 for file in [text.as_bytes(), marked.as_bytes(), &wide] {

@@ -47,6 +47,9 @@ pub(crate) struct CopyArgs {
     /// Overwrite keys that exist
     #[arg(long)]
     replace: bool,
+    /// Copy keys although they lose their flags of Consul; an export and an import keep those
+    #[arg(long)]
+    accept_losses: bool,
 }
 
 #[derive(Clone, Copy, Default, Serialize)]
@@ -65,6 +68,9 @@ pub(super) async fn copy(context: &mut Context, args: CopyArgs) -> Result<(), Fa
     }
     let target = context.client.describe_bucket(&args.to).await.map_err(|error| failed(context, &args, &error))?;
     let source = context.client.describe_bucket(&args.from).await.map_err(|error| failed(context, &args, &error))?;
+    if source.has_flags && !args.accept_losses {
+        refuse_flags(context, &args, range.clone()).await?;
+    }
     let mut copier = Copier {
         context,
         args: &args,
@@ -104,6 +110,23 @@ pub(super) async fn copy(context: &mut Context, args: CopyArgs) -> Result<(), Fa
     let Some(why) = first_refusal else { return Ok(()) };
     let what = format!("cannot copy {}", format_quantity(counts.failed, "collection"));
     Err(Failure::new(Exit::Refused, what, why, "drey copy --help"))
+}
+
+/// Fails if a key of the source has flags, which no conditional write can carry.
+async fn refuse_flags(context: &Context, args: &CopyArgs, range: KeyRange) -> Result<(), Failure> {
+    let source = context.client.bucket(&args.from);
+    let mut next = Some(range.start.unwrap_or_default());
+    while let Some(start) = next {
+        let page =
+            source.scan_flags(start, range.end.clone(), None).await.map_err(|error| failed(context, args, &error))?;
+        if let Some(flagged) = page.entries.iter().find(|entry| entry.flags != 0) {
+            let why = format!("`{}` has flags of Consul, which a copy would lack", printable(&flagged.key));
+            let next = "drey export and drey import, which keep them; or the same command with --accept-losses";
+            return Err(Failure::new(Exit::Refused, "nothing was copied", why, next));
+        }
+        next = page.next;
+    }
+    Ok(())
 }
 
 fn failed(context: &Context, args: &CopyArgs, error: &Error) -> Failure {

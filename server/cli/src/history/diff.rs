@@ -62,6 +62,15 @@ pub(crate) struct DiffArgs {
 }
 
 impl Selection {
+    /// Returns the key or the prefix as it can be typed, with a space behind it.
+    pub(super) fn typed(&self) -> String {
+        let word = |word: &OsString, name| shell_word(word.as_encoded_bytes(), name);
+        let of_key = self.key.as_ref().map(|key| word(key, "KEY") + " ");
+        of_key
+            .or(self.prefix.as_ref().map(|prefix| format!("--prefix {} ", word(prefix, "PREFIX"))))
+            .unwrap_or_default()
+    }
+
     pub(super) fn names_key(&self) -> bool {
         self.key.is_some()
     }

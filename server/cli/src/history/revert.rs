@@ -58,6 +58,9 @@ struct Summary<'a> {
 #[derive(Clone, Copy, Default, Serialize)]
 struct LeftOut {
     expired: u64,
+    /// Those of the `expired` that exist now, with another value.
+    #[serde(skip)]
+    outlived: u64,
     held: u64,
     expiring: u64,
 }
@@ -71,6 +74,7 @@ impl LeftOut {
         let count = if now.is_held {
             &mut self.held
         } else if then.ends_with_holder || earlier.as_ref().is_some_and(|entry| entry.ttl_ms == Some(1)) {
+            self.outlived += u64::from(present.is_some());
             &mut self.expired
         } else if may_be_lock && !args.expiring && !args.selection.names_key() {
             &mut self.expiring
@@ -95,7 +99,7 @@ impl LeftOut {
 
     /// Fails if a key that exists keeps a value which the revert would have changed.
     fn check(self, next: String) -> Result<(), Failure> {
-        let why = LeftOut { expired: 0, ..self }.lines().collect::<Vec<_>>().join("; ");
+        let why = LeftOut { expired: self.outlived, ..self }.lines().collect::<Vec<_>>().join("; ");
         if why.is_empty() {
             return Ok(());
         }
@@ -110,7 +114,7 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
     let differences = |context: &Context| Differences::new(context, &args.selection, from_version, to_version);
     let (counts, left_out) = preview(differences(context)?, context, &args).await?;
     let mut summary = Summary { bucket: name, from_version, to_version, counts, left_out, written: false };
-    let show_rest = context.suggest(&format!("diff {word} --since {to_version}"));
+    let show_rest = context.suggest(&format!("diff {word} {}--since {to_version}", args.selection.typed()));
     if args.dry_run || counts.total() == 0 {
         let text = format!("nothing was written; a revert to version {to_version} means {counts}");
         summary.print(&mut context.output, &text)?;
@@ -142,10 +146,11 @@ pub(super) async fn revert(context: &mut Context, args: RevertArgs) -> Result<()
     written.map_err(|failure| {
         let done = format_quantity(writer.written.total(), "key");
         failure.and_because(&format!(
-            "reverted so far: {done}; --to {to_version} continues, --to {from_version} goes back"
+            "reverted so far: {done}; --to {to_version} continues, --to {from_version} --expiring goes back"
         ))
     })?;
-    let text = format!("reverted to version {to_version}: {}; --to {from_version} undoes this", writer.written);
+    let text =
+        format!("reverted to version {to_version}: {}; --to {from_version} --expiring undoes this", writer.written);
     summary.print(&mut context.output, &text)?;
     let Some((key, count)) = writer.conflicts else { return left_out.check(show_rest) };
     let why = format!(

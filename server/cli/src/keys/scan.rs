@@ -79,7 +79,7 @@ pub(crate) struct SnapshotOption {
 
 /// What to do about a scan that has lost its snapshot.
 pub(crate) const AFTER_LOST_SNAPSHOT: &str =
-    "the same command into a file, or with --consistent=false if the keys may be of several moments";
+    "the same command with a faster reader, or with --consistent=false if the keys may be of several moments";
 
 /// The option of all listings that gives a watch its beginning.
 #[derive(Clone, Copy, Debug, Args)]

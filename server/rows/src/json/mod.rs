@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use serde_json::value::RawValue;
 
 use crate::error::quoted;
-use crate::fields::Role;
+use crate::fields::{Role, is_same};
 use crate::text::Text;
 use crate::{Error, Format, Notes, Options, Parser, ROW_BYTES_MAX, Row};
 use row::{Dialect, FIELDS_MAX, Fields};
@@ -29,7 +29,9 @@ pub(crate) struct Json {
     are_all_base64: Option<bool>,
     /// Whether the last object around rows says that its source has further ones.
     has_more: bool,
-    flags: u64,
+    /// Whether a row has had a value. `None` before the first row.
+    has_values: Option<bool>,
+    flags: Option<u64>,
     array: Option<Open>,
     object: Option<Open>,
     /// The members of a plain object that were read to recognize it.
@@ -65,6 +67,17 @@ fn is_row_in_brackets(head: &[u8]) -> bool {
     first.is_some_and(|first| first.is_ok_and(|fields| fields.0.len() == 4))
 }
 
+/// Returns whether a member beside the rows says that they are only a page of a listing.
+fn says_there_is_more(name: &str, json: &str) -> bool {
+    let is_any = |names: &[&str]| names.iter().any(|known| is_same(name, known));
+    match json {
+        "true" => is_any(&["more", "has_more", "has_next", "truncated", "is_truncated"]),
+        "false" => is_any(&["list_complete", "complete", "done"]),
+        "null" | "\"\"" | "0" | "\"0\"" => false,
+        _ => name.to_lowercase().starts_with("next") || is_any(&["cursor", "continuation_token"]),
+    }
+}
+
 impl Json {
     pub(crate) fn new(options: &Options) -> Json {
         let dialect = match options.format {
@@ -81,7 +94,8 @@ impl Json {
             dialect,
             are_all_base64,
             has_more: false,
-            flags: 0,
+            has_values: None,
+            flags: None,
             array: None,
             object: None,
             members: VecDeque::new(),
@@ -98,13 +112,13 @@ impl Json {
         if dialect == Dialect::Plain && self.array.is_some() && self.are_all_base64 != Some(false) {
             self.check_for_base64(fields, text)?;
         }
-        if dialect == Dialect::Consul && self.options.keeps_flags {
-            let flags =
-                fields.get("flags").map(|json| json.trim_matches('"')).filter(|text| !["null", ""].contains(text));
-            // Tools that read numbers as floats write 0.0.
-            let flags = flags.map_or(Ok(0), |text| text.trim_end_matches(".0").parse());
-            self.flags = flags.map_err(|_| text.error("the flags are not a whole number of 64 bits"))?;
-        }
+        self.has_values = self.has_values.filter(|has| *has).or_else(|| Some(fields.get("value").is_some()));
+        let flags = fields.get(dialect.name_of_flags()).map(|json| json.trim_matches('"'));
+        // Tools that read numbers as floats write 0.0.
+        let flags = flags.filter(|text| self.options.keeps_flags && !["null", ""].contains(text));
+        let flags = flags.map(|text| text.trim_end_matches(".0").parse()).transpose();
+        let flags = flags.map_err(|_| text.error("the flags are not a whole number of 64 bits"))?;
+        self.flags = flags.or((dialect == Dialect::Consul).then_some(0));
         fields.row(dialect, &self.options, text, notes)
     }
 
@@ -197,13 +211,16 @@ impl Json {
         if self.has_more {
             notes.lose("the file says that its source has more keys than it lists", 0);
         }
+        if self.dialect == Some(Dialect::Etcd) && self.has_values == Some(false) {
+            notes.lose("the values: no key has one, as after `etcdctl get --keys-only`", 0);
+        }
         if self.are_all_base64 == Some(true) {
             notes.add("all values are valid base64, and stay as they are written; --format consul decodes them");
         }
     }
 
     fn note_beside_rows(&mut self, Member { name, json, .. }: &Member, notes: &mut Notes) {
-        if (name == "more" && json.get() == "true") || (name == "next" && !["null", "\"\""].contains(&json.get())) {
+        if says_there_is_more(name, json.get()) {
             // Replies can follow each other, and then only the last one tells.
             self.has_more = true;
         } else if self.dialect != Some(Dialect::Etcd) {
@@ -225,7 +242,11 @@ impl Member {
 
 impl Parser for Json {
     fn flags(&self) -> Option<u64> {
-        (self.dialect == Some(Dialect::Consul)).then_some(self.flags)
+        self.flags
+    }
+
+    fn is_of_consul(&self) -> bool {
+        self.dialect == Some(Dialect::Consul)
     }
 
     fn is_of_etcd(&self) -> bool {

@@ -30,6 +30,12 @@ pub(super) enum Dialect {
     Etcd,
 }
 
+impl Dialect {
+    pub(super) fn name_of_flags(self) -> &'static str {
+        if self == Dialect::Consul { "flags" } else { "consul_flags" }
+    }
+}
+
 /// The fields of an object, in order. An array has a key and a value, or all four fields.
 pub(super) struct Fields<'a>(pub Vec<(String, &'a RawValue)>);
 
@@ -85,7 +91,7 @@ impl Fields<'_> {
                     return Err(text.error(why).advise(advice));
                 }
                 Role::Version => continue,
-                Role::Other if dialect == Dialect::Consul && options.keeps_flags && is_same(name, "flags") => continue,
+                Role::Other if options.keeps_flags && is_same(name, dialect.name_of_flags()) => continue,
                 Role::Other
                     if name == part::FIELD && json.get().starts_with('{') && !self.has(Role::Value, options) =>
                 {
@@ -126,9 +132,6 @@ impl Fields<'_> {
                 1,
             );
         }
-        if dialect == Dialect::Etcd && value.is_none() {
-            notes.count("keys with an empty value, as all have after --keys-only", 1);
-        }
         let part = collection.map(|json| part::parse_part(key.clone(), json.get()).map(Box::new));
         let part = part.transpose().map_err(|why| text.error(why))?;
         let value = match dialect {
@@ -149,7 +152,9 @@ fn note_ignored(dialect: Dialect, name: &str, json: &RawValue, notes: &mut Notes
             notes.lose("keys that would never expire, because the export lacks the time of their lease", 1);
         }
         Dialect::Consul if is_set("session") => notes.lose("keys that arrive without the session that holds them", 1),
-        Dialect::Consul if is_set("flags") => notes.lose("keys with flags, which only a bucket with history keeps", 1),
+        _ if is_set(dialect.name_of_flags()) => {
+            notes.lose("keys with flags, which only a bucket with history keeps, such as `consul`", 1)
+        }
         _ if dialect == Dialect::Plain || is_set("namespace") || is_set("partition") => {
             notes.count(&format!("rows with the ignored field {}", quoted(name)), 1);
         }

@@ -21,6 +21,8 @@ pub(crate) struct Table {
     names: Vec<String>,
     /// The places of the ignored columns that seem to have an expiry.
     expiries: Vec<usize>,
+    /// The place of an ignored column with the flags of Consul.
+    flags: Option<usize>,
 }
 
 pub(crate) fn has_header(head: &[u8], options: &Options) -> bool {
@@ -59,7 +61,8 @@ impl Table {
         }
         let is_expiry = |place: &usize| !columns.has(*place) && fields::is_expiry(&header.names[*place]);
         let expiries = (0..header.names.len()).filter(is_expiry).collect();
-        Ok(Table { records: Records::new(header.delimiter, is_padded), columns, names: header.names, expiries })
+        let flags = header.names.iter().position(|name| options.is_for_consul && fields::is_same(name, "flags"));
+        Ok(Table { records: Records::new(header.delimiter, is_padded), columns, names: header.names, expiries, flags })
     }
 
     /// Returns whether a record is a row, and not only layout.
@@ -108,6 +111,9 @@ impl Table {
         let ttl_ms = ttl.and_then(|ttl| cells.get(ttl)).map_or(Ok(None), |cell| fields::ttl_ms(cell));
         for &place in self.expiries.iter().filter(|place| **place < cells.len() && ttl_ms == Ok(None)) {
             fields::lose_expiry(&self.names[place], &cells[place], notes);
+        }
+        if self.flags.and_then(|place| cells.get(place)).is_some_and(|cell| !matches!(cell.trim_ascii(), b"" | b"0")) {
+            notes.lose("keys with flags, which an import takes only from JSON", 1);
         }
         let (key, value) = (bytes_of(cells[key].clone()), bytes_of(cells.swap_remove(value)));
         let invalid = |why| text.error(why);

@@ -39,7 +39,7 @@ impl Batches {
         Batches { writer, pending: VecDeque::new(), keys: HashSet::new(), rows_done }
     }
 
-    /// `flags` has those of each row, if the rows are Consul's.
+    /// `flags` has those of each row, if any row has them.
     pub(super) async fn send(&mut self, rows: Vec<Row>, flags: Vec<u64>) -> Result<(), Error> {
         if rows.is_empty() {
             return Ok(());

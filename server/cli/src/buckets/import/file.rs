@@ -167,7 +167,7 @@ fn unreadable(args: &SourceArgs, error: &io::Error) -> Failure {
 impl Pass<'_> {
     /// Returns the store that has exported the rows so far.
     pub(super) fn store(&self) -> Option<Store> {
-        if self.rows.is_of_etcd() { Some(Store::Etcd) } else { self.rows.flags().map(|_| Store::Consul) }
+        if self.rows.is_of_etcd() { Some(Store::Etcd) } else { self.rows.is_of_consul().then_some(Store::Consul) }
     }
 
     /// Fails if a part of a collection is missing before this row, or before the end.

@@ -332,7 +332,11 @@ impl Counted<'_> {
             let Some(row) = self.next()? else { return Ok(false) };
             bytes += row.key.len() + row.value.len() + row.part.as_ref().map_or(0, |part| part.size());
             batch.push(row);
-            self.flags.extend(self.source.flags());
+            let flags = self.source.flags();
+            if flags.is_some() || !self.flags.is_empty() {
+                self.flags.resize(batch.len() - 1, 0);
+                self.flags.push(flags.unwrap_or(0));
+            }
         }
         Ok(true)
     }

@@ -22,6 +22,8 @@ use crate::keyspace::wrong_outcome;
 const KEYS_MAX: usize = 4_096;
 /// The most keys whose past flags one read scans.
 const SCANS_PER_READ_MAX: usize = 256;
+/// The flags by which Consul's clients mark the key that lists the holders of a semaphore. No session locks that key.
+const SEMAPHORE_FLAGS: u64 = 0xe0f6_9a2b_aa41_4de0;
 
 /// Fails if a call would set the flags of too many keys.
 pub fn check_count(keys: usize) -> Result<(), Error> {
@@ -109,7 +111,7 @@ pub async fn scan_flags(call: &Call, request: ScanFlagsRequest) -> Result<ScanFl
     let flagged = |found: KeyValue| FlaggedEntry {
         flags: found.attributes.flags,
         is_held: is_held(&found),
-        ends_with_holder: is_held(&found) && found.attributes.lock != Some(Behavior::Release),
+        ends_with_holder: found.lease != 0 && found.attributes.lock != Some(Behavior::Release),
         key: found.entry.key,
         value: Bytes::new(),
     };
@@ -131,7 +133,7 @@ async fn hidden_page(keyspace: ConsulKeyspace<'_>, query: Query) -> Result<(Vec<
 }
 
 fn is_held(found: &KeyValue) -> bool {
-    found.lease != 0 || found.attributes.lock.is_some()
+    found.lease != 0 || found.attributes.lock.is_some() || found.attributes.flags == SEMAPHORE_FLAGS
 }
 
 /// Makes a transaction, and then gives the keys that it has put the flags which they had at a version. Its

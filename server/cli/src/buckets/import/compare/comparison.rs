@@ -42,6 +42,8 @@ pub(in crate::buckets::import) struct Comparison {
     has_flags: bool,
     /// The source has only the keys that begin with this.
     pub prefix: Bytes,
+    /// Whether the bucket gives a time to live to the rows that name none.
+    pub has_default_ttl: bool,
     keys: u64,
     /// The keys of the source that drey cannot hold.
     pub losses: Losses,
@@ -75,6 +77,7 @@ impl Comparison {
             has_versions: false,
             has_flags: false,
             prefix: Bytes::new(),
+            has_default_ttl: false,
             keys: 0,
             losses: Losses::default(),
             is_unfinished: false,
@@ -240,7 +243,7 @@ impl Comparison {
         let are_cut = one_ms.min(other_ms) > now_ms + TTL_MS_MAX / 2;
         match self.times {
             Times::Equal => one_ms.abs_diff(other_ms) <= TOLERANCE_MS || are_cut,
-            Times::Present => (one_ms == 0) == (other_ms == 0),
+            Times::Present => (one_ms == 0) == (other_ms == 0) || (one_ms == 0 && self.has_default_ttl),
             Times::Ignored => true,
         }
     }

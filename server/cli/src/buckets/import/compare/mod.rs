@@ -26,7 +26,7 @@ pub(super) use piles::OF_DREY;
 pub(crate) enum CompareCommand {
     /// Compare drey with a source of `drey import`, and name the keys that differ
     ///
-    /// It compares all keys, values, types and times to live, the revisions of etcd and the flags of Consul. It changes
+    /// It compares all keys, values, types and expiries, the revisions of etcd and the flags of Consul. It changes
     /// nothing, and exits with 3 if there are differences. Keys that are written meanwhile can differ.
     #[command(allow_missing_positional = true)]
     Compare(SourceArgs),
@@ -96,12 +96,7 @@ impl Report {
             return Ok(());
         }
         let next = "the same command while nothing writes to either side, or drey import again";
-        Err(Failure::new(
-            Exit::ConditionFailed,
-            "drey differs from the source",
-            format!("keys that differ: {count}"),
-            next,
-        ))
+        Err(Failure::new(Exit::ConditionFailed, "drey differs from the source", format!("differences: {count}"), next))
     }
 }
 
@@ -141,6 +136,7 @@ async fn compare_text(
     input.keeps_flags = described.as_ref().is_some_and(|described| described.has_flags);
     let mut comparison = Comparison::new(Times::Present);
     comparison.prefix = prefix;
+    comparison.has_default_ttl = described.as_ref().is_some_and(|described| described.default_ttl_ms.is_some());
     let mut rows = input.rows()?;
     comparison.add_source(&mut rows, 0)?;
     if let Some((store, described)) = rows.store().zip(described) {
