@@ -23,6 +23,7 @@ VICTIMS = ["command", "member", "all"]
 STEP_FILES = {"promotion-vote.json", "recovery.json", "identity.json", "fenced.json", "joining.json", "repair.json"}
 STEP_DELAY_US = 60_000
 STEPS_MAX = 60
+START_S = 3
 FENCED = 5
 PROMOTE = ["promote", "west", "--force", "--yes"]
 
@@ -68,7 +69,7 @@ class Regions:
             process.wait()
 
     def command(self, name, arguments):
-        line = [PROGRAM, "--server", self.addresses[name], "--timeout", "20s", *arguments]
+        line = [PROGRAM, "--server", self.addresses[name], *arguments]
         return subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
     def run(self, name, arguments):
@@ -115,8 +116,6 @@ class Regions:
         copy_tree(saved, self.data)
         del self.acknowledged[1:]
         self.start(names)
-        for name in names:
-            until(f"{name} runs", lambda name=name: self.http(name, "/livez"))
 
     def files(self):
         found = {}
@@ -169,7 +168,8 @@ class Regions:
         def of_member(name):
             def load(file):
                 path = self.data / name / file
-                return json.loads(path.read_text()) if path.exists() else {}
+                # A checksum follows the object.
+                return json.JSONDecoder().raw_decode(path.read_text())[0] if path.exists() else {}
 
             vote = load("promotion-vote.json")
             role = {None: "-", name: "itself"}
@@ -179,10 +179,17 @@ class Regions:
 
         return tuple(sorted(map(of_member, STANDBYS)))
 
+    def insist(self, name):
+        """Repeats the command while the members may still be starting. Returns whether it has succeeded."""
+        deadline = time.monotonic() + START_S
+        while (code := self.run(name, PROMOTE)[1]) != 0 and time.monotonic() < deadline:
+            time.sleep(0.2)
+        return code == 0
+
     def repeat(self, interrupted, subset):
         """Returns whether the subset has accepted the command."""
         self.restore(interrupted, subset)
-        is_accepted = self.run(subset[0], PROMOTE)[1] == 0
+        is_accepted = self.insist(subset[0])
         for name in subset:
             self.write(name)
         self.start(name for name in STANDBYS if name not in subset)

@@ -35,6 +35,7 @@ const AGREE_MS_MAX: u64 = 30_000;
 pub(super) fn byzantine_members(world: &mut World, plan: &Plan, hosts: &[usize]) -> Result<(), Violation> {
     let rng = &mut Rng::stream(plan.seed, "trial", 1);
     let groups: Vec<GroupId> = all_groups(plan.groups).collect();
+    let mut misled = Vec::new();
     for _ in 0..FALSE_MESSAGES {
         let mut chosen = hosts.to_vec();
         rng.shuffle(&mut chosen);
@@ -47,7 +48,7 @@ pub(super) fn byzantine_members(world: &mut World, plan: &Plan, hosts: &[usize])
         }
         world.check_refusals(sender, victim).map_err(|seen| Violation::new("strangers are sent away", seen))?;
         let group = *rng.pick(&groups);
-        if let Some(envelope) = draw(world, rng, group, (sender, victim, third)) {
+        if let Some(envelope) = draw(world, rng, group, (sender, victim, third), &mut misled) {
             world.send_false_message(sender, victim, envelope);
         }
         let until_ms = world.now_ms() + rng.between(0, PAUSE_MS_MAX);
@@ -109,12 +110,13 @@ pub(crate) fn raft_envelope(group: GroupId, kind: MessageType, mut message: eraf
 }
 
 /// Draws a false message from `sender` to `victim`. Returns `None` if it would need a leader and
-/// there is none.
+/// there is none. `misled` has the groups in which a member was told that it has lost entries.
 fn draw(
     world: &World,
     rng: &mut Rng,
     group: GroupId,
     (sender, victim, third): (usize, usize, usize),
+    misled: &mut Vec<GroupId>,
 ) -> Option<Envelope> {
     let (leader, term, committed) = world.follows(victim, group)?;
     let (from, to) = (world.id_of(sender).0, world.id_of(victim).0);
@@ -125,8 +127,12 @@ fn draw(
         0 => raft(MessageType::MsgHeartbeat, eraftpb::Message { term: absurd, ..honest }),
         1 => raft(MessageType::MsgRequestVote, eraftpb::Message { term: absurd, index: absurd, log_term: 1, ..honest }),
         2 => raft(MessageType::MsgAppendResponse, eraftpb::Message { index: committed + 1_000_000, ..honest }),
-        // Claims a commit index that does not exist, in a new term.
-        3 => raft(MessageType::MsgHeartbeat, eraftpb::Message { term: term + 1, commit: committed + 1_000, ..honest }),
+        // Claims a commit index that does not exist, in a new term. A majority that believed this would
+        // wait for an operator, as it must after a real loss.
+        3 if !misled.contains(&group) => {
+            misled.push(group);
+            raft(MessageType::MsgHeartbeat, eraftpb::Message { term: term + 1, commit: committed + 1_000, ..honest })
+        }
         4 => raft(MessageType::MsgHeartbeat, eraftpb::Message { from: world.id_of(third).0, term: term + 1, ..honest }),
         5 if leader.0 != 0 && leader.0 != from && leader.0 != to => {
             let entry = Entry { index: committed + 1, term, data: vec![3; 40].into(), ..Default::default() };
