@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::config::LiveSettings;
 use crate::disk_space::DiskSpace;
 use crate::log::SegmentId;
-use crate::operation::typed::Request;
+use crate::operation::Request;
 use crate::storage_jobs::job::StorageDone;
 use crate::system::Members;
 use crate::types::{NodeId, RequestId, Ticket};

@@ -147,7 +147,7 @@ impl ExtraMutation {
 }
 
 #[cfg(feature = "mutations")]
-pub(crate) mod switch {
+pub mod switch {
     use std::cell::{Cell, RefCell};
     use std::panic::Location;
 

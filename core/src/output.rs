@@ -5,12 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::copies::ChunkStart;
-use crate::copies::{CopyWarning, SpoolJob};
+use crate::copies::{ChunkStart, CopyWarning, SpoolJob};
 use crate::disk_space::{DiskSpace, DiskSpaceLevel};
 use crate::error::Error;
 use crate::log::{LogOutput, LogWrite, SegmentId};
-use crate::operation::typed::{Command, Reply};
+use crate::operation::{Command, Reply};
 use crate::storage_jobs::DivergentData;
 use crate::storage_jobs::job::StorageJob;
 use crate::system::Members;
@@ -161,30 +160,32 @@ pub trait Effects {
     fn perform(&mut self, output: Output);
 
     /// Observes a read index round, before the outputs of the same turn.
-    fn observe(&mut self, round: ReadRound);
+    fn observe(&mut self, _round: ReadRound) {}
 
     /// Performs an [`Output::Send`] that no request waits for. The message may wait a moment for
     /// others to the same peer, which saves waking that peer.
-    fn send_lazily(&mut self, peer: NodeId, envelope: Envelope);
+    fn send_lazily(&mut self, peer: NodeId, envelope: Envelope) {
+        self.perform(Output::Send(peer, envelope));
+    }
 
     /// Announces the commands of an entry that is not committed yet, so that
     /// [their keys](crate::storage_jobs::StateView::keys_to_fetch) can be fetched meanwhile.
-    fn announce(&mut self, group: GroupId, commands: Bytes);
+    fn announce(&mut self, _group: GroupId, _commands: Bytes) {}
 
     /// Sends a notice, on the same link as [`Output::Send`]. Only a shard that gets tasks has any.
-    fn send_notice(&mut self, peer: NodeId, notice: crate::wire::Notice);
+    fn send_notice(&mut self, _peer: NodeId, _notice: crate::wire::Notice) {}
 
     /// Starts to [run a round](crate::executor). Only a shard that gets tasks has any.
-    fn run_round(&mut self, round: crate::executor::Round);
+    fn run_round(&mut self, _round: crate::executor::Round) {}
 
     /// Starts a job of the spool. Only a shard [with a spool](crate::Shard::enable_spool) has any.
     /// Completed by [`Inbox::spool_done`](crate::Inbox::spool_done).
-    fn spool(&mut self, job: SpoolJob);
+    fn spool(&mut self, _job: SpoolJob) {}
 
     /// Lets an open snapshot continue at another chunk, before its next storage job. None of its
     /// jobs is under way. Only a shard with a spool asks for this.
-    fn seek_snapshot(&mut self, ticket: Ticket, start: ChunkStart);
+    fn seek_snapshot(&mut self, _ticket: Ticket, _start: ChunkStart) {}
 
     /// Writes a warning to the node's log.
-    fn warn_of_copy(&mut self, warning: CopyWarning);
+    fn warn_of_copy(&mut self, _warning: CopyWarning) {}
 }

@@ -1,8 +1,6 @@
 //! The integration tests of core, as one program. `cluster` is the harness; the other modules have
 //! the tests.
 
-#![allow(deprecated, reason = "the tests use the released operations, which shows that those still work")]
-
 mod cluster;
 mod log;
 mod malformed_messages;

@@ -129,7 +129,10 @@ fn step(cluster: &mut Cluster, random: &mut Random) {
         3 => {
             // The messages in transit arrive, each of them once unchanged and once damaged.
             for ((from, to), frame) in cluster.network.take(None) {
-                let envelopes = FrameReader::default().read(frame.bytes.clone()).expect("as sent").unwrap_or_default();
+                let envelopes = FrameReader::default()
+                    .receive(frame.bytes.clone(), &mut Vec::new())
+                    .expect("as sent")
+                    .unwrap_or_default();
                 for envelope in envelopes {
                     if to <= NODES
                         && let Body::Raft(message) = envelope.body
@@ -154,9 +157,9 @@ fn hostile(cluster: &mut Cluster, from: u64, to: u64, body: Body) {
     let mut bytes = Vec::new();
     let group = GroupId(1);
     drey_core::wire::frame::encode(1, 1, &[Envelope { group, body }], &mut bytes);
-    let Ok(Some(envelopes)) = FrameReader::default().read(bytes.into()) else { return };
+    let Ok(Some(envelopes)) = FrameReader::default().receive(bytes.into(), &mut Vec::new()) else { return };
     for envelope in envelopes {
-        cluster.node(to).inbox(0).push(Input::Message(NodeId(from), envelope));
+        cluster.node(to).inbox(0).add(Input::Message(NodeId(from), envelope));
     }
     cluster.turn(to, false);
 }

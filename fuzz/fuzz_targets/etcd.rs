@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_io::{Node, runtime};
-use drey_server::service::rpc::{Format, Method};
-use drey_server::service::{Backend, Budgets, Call, Caller, Protocol, Settings, Shards};
+use drey_service::rpc::{Format, Method};
+use drey_service::{Backend, Budgets, Call, Caller, Protocol, Settings, Shards};
 use futures_lite::{AsyncReadExt, StreamExt, future, stream};
 use libfuzzer_sys::fuzz_target;
 

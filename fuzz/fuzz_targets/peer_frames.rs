@@ -5,7 +5,6 @@
 //! bytes replaced. Between the frames, the nodes do their usual work.
 
 #![no_main]
-#![allow(deprecated, reason = "the inputs use the released operations")]
 
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key};

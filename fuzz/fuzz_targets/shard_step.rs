@@ -3,7 +3,6 @@
 //! leader sends it entries that it cannot read.
 
 #![no_main]
-#![allow(deprecated, reason = "the inputs use the released operations")]
 
 use std::collections::VecDeque;
 

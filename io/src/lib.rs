@@ -48,7 +48,6 @@ mod net;
 mod node;
 mod peers;
 mod read_pool;
-mod released;
 mod repair;
 pub mod runtime;
 mod settings;
@@ -126,6 +125,7 @@ pub mod internal {
     pub use crate::extension::questions::Awaited;
     pub use crate::files::disk_probe::does_disk_hang;
     pub use crate::files::identity::fence::{Fenced, remember_region};
+    pub use crate::files::io_errors::{names_full_disk, remedy_in};
     pub use crate::memory::in_use::memory_in_use;
     pub use crate::memory::is_memory_tight;
     pub use crate::memory::{MemoryPlan, spare_memory};
@@ -143,10 +143,9 @@ pub mod internal {
     pub use crate::node::start::accept;
     pub use crate::peers::successors::await_first_round;
     pub use crate::read_pool::client_of;
-    pub use crate::released::{names_full_disk, remedy_in};
     pub use crate::runtime::stalls::ReadTime;
     pub use crate::threads::SMALL_STACK_BYTES;
-    pub use drey_core::internal::{Obstacle, ReplicaReadiness};
+    pub use drey_core::replica::readiness::{Obstacle, ReplicaReadiness};
 
     /// Returns the members, as far as a node knows them.
     pub fn members(node: &crate::NodeHandle) -> std::sync::Arc<drey_core::system::Members> {
@@ -195,7 +194,7 @@ pub mod internal {
 
     /// Returns whether a replica of a node has stopped advancing while its group may go on.
     pub fn is_stalled(node: &crate::NodeHandle) -> bool {
-        !replicas(node, |replica| replica.report.lag == drey_core::internal::Lag::Stalled).is_empty()
+        !replicas(node, |replica| replica.report.lag == drey_core::replica::lag::Lag::Stalled).is_empty()
     }
 
     /// Sets the priority of a node as a leader.
@@ -214,7 +213,7 @@ pub mod internal {
     }
 
     /// Returns the memory of a node's indexes when it was last measured, and how much room for data that leaves.
-    pub fn indexes(node: &crate::NodeHandle) -> (drey_core::internal::IndexMemory, drey_core::DiskSpaceLevel) {
+    pub fn indexes(node: &crate::NodeHandle) -> (drey_core::disk_space::IndexMemory, drey_core::DiskSpaceLevel) {
         *node.shared.indexes.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
     }
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::operation::{GroupStatus, LimitStatus, ShardStatus};
+use drey_core::sorted::IndirectSort;
 use drey_core::system::{Member, Vote};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::outbox::OUTBOX_BYTES_MAX;

@@ -257,7 +257,7 @@ fn a_bucket_that_exceeded_its_maximum_can_be_restored() {
         let mut archive = [start, writer.bucket(&bucket)].concat();
         for number in 0..60 {
             let (key, value) = (format!("{number:02}").into(), vec![number; 100_000].into());
-            archive.extend(writer.entries(0, &[Entry { key, value, version, ttl_ms: None }]));
+            archive.extend(writer.page(0, &[Entry::plain(key, value, version, None)]));
         }
         archive.extend(writer.end_bucket());
         archive.extend(writer.end());

@@ -1,6 +1,5 @@
 //! The tests of drey-io's interface. They are one program, so that those which wait overlap.
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
-#![allow(deprecated, reason = "the tests use the released operations, which shows that those still work")]
 
 mod backup;
 mod child_process;

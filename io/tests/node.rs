@@ -54,9 +54,9 @@ fn is_transient(error: &Error) -> bool {
 }
 
 fn get(handle: &NodeHandle, name: &str, mode: ReadMode) -> Option<String> {
-    let op = ReadOp::Get { bucket: BucketName::DEFAULT, key: key(name) };
+    let op = ReadOp::get(BucketName::DEFAULT, key(name));
     let group = group_of(&BucketName::DEFAULT, handle.groups());
-    match block_on(handle.read(group, mode, op, TIMEOUT_MS)) {
+    match block_on(handle.call(Operation::Read(group, mode, op), TIMEOUT_MS)) {
         Ok(Reply::Entry(entry)) => entry.map(|entry| String::from_utf8_lossy(&entry.value).into_owned()),
         other => panic!("{other:?}"),
     }

@@ -18,9 +18,6 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod former_paths;
 pub mod listen;
 pub mod reference;
 pub mod start;
-
-pub use former_paths::*;

@@ -2,8 +2,9 @@
 
 mod allocator;
 
-use drey_server::cli::{self, Command};
-use drey_server::{demo, start};
+use drey_cli as cli;
+use drey_cli::{Command, demo};
+use drey_server::start;
 use rustix::fs::Mode;
 use rustix::process::umask;
 use std::process::ExitCode;

@@ -2,7 +2,6 @@
 //! and tests that wait for nodes overlap. To run one file:
 //! `cargo test --workspace --test server cluster::membership::`
 
-#![allow(deprecated, reason = "the tests use the released operations, which shows that those still work")]
 #![allow(clippy::unwrap_used, reason = "a test may panic")]
 
 mod access;

@@ -33,8 +33,6 @@
 //! For runs to repeat, the simulator never reads a clock, never uses the system's randomness, and
 //! runs no concurrent tasks within a host (tokio's `select!` makes random choices of its own).
 
-#![allow(deprecated, reason = "the clients and traces of the simulator use the released operations")]
-
 mod backups;
 pub mod checkers;
 pub mod clients;

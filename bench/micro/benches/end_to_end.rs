@@ -1,8 +1,6 @@
 //! Measures the latency of a put and a get on a single node, one operation at a time, including the
 //! sync.
 
-#![allow(deprecated, reason = "the benchmarks send the released operations")]
-
 mod support;
 
 use criterion::{Criterion, criterion_group, criterion_main};
@@ -35,9 +33,9 @@ fn end_to_end(criterion: &mut Criterion) {
         group.bench_function(name, |bencher| {
             bencher.iter(|| {
                 number += 1;
-                let op = ReadOp::Get { bucket: BucketName::DEFAULT, key: key(number % PRELOADED + 1) };
+                let op = ReadOp::get(BucketName::DEFAULT, key(number % PRELOADED + 1));
                 let bucket = group_of(&BucketName::DEFAULT, handle.groups());
-                let reply = block_on(handle.read(bucket, mode, op, TIMEOUT_MS));
+                let reply = block_on(handle.call(Operation::Read(bucket, mode, op), TIMEOUT_MS));
                 assert!(matches!(reply, Ok(Reply::Entry(Some(_)))), "{reply:?}");
             });
         });

@@ -40,7 +40,7 @@ fn apply<S: Store>(group: &mut BenchmarkGroup<WallTime>, engine: &str, store: S)
                 wants_replies: true,
                 configuration: None,
             }];
-            let done = worker.run(StorageJob::Apply { group: GROUP, entries });
+            let done = worker.perform(StorageJob::Apply { group: GROUP, entries });
             assert!(matches!(done, StorageDone::Applied { .. }), "{done:?}");
         });
     });

@@ -4,7 +4,7 @@ use crate::collection::Part;
 use crate::error::Error;
 use crate::limits::KEY_BYTES_MAX;
 use crate::name::Key;
-use crate::operation::{BatchOp, Entry, ExtendedWrite};
+use crate::operation::{BatchOp, Entry, Write};
 use crate::types::Version;
 
 /// The maximum size of the keys and values in a batch.
@@ -84,12 +84,11 @@ pub fn expiring_batches(entries: &[Entry], elapsed_ms: u64) -> Result<Vec<Restor
     Ok(ops.chunks(BATCH_BYTES_MAX / KEY_BYTES_MAX).map(|ops| RestoringBatch { ops: ops.to_vec(), keys: 0 }).collect())
 }
 
-/// Returns the writes that load parts of collections, in order: see [`ExtendedWrite::Load`].
+/// Returns the writes that load parts of collections, in order: see [`Write::Load`].
 ///
 /// # Errors
 /// If a time to live is not possible.
-#[allow(deprecated, reason = "it is released")]
-pub fn loading_writes(parts: Vec<Part>, is_restore: bool) -> Result<Vec<crate::operation::Write>, Error> {
+pub fn loading_writes(parts: Vec<Part>, is_restore: bool) -> Result<Vec<Write>, Error> {
     let (mut batches, mut bytes) = (Vec::<Vec<Part>>::new(), 0);
     for part in parts {
         let size = part.size();
@@ -102,5 +101,5 @@ pub fn loading_writes(parts: Vec<Part>, is_restore: bool) -> Result<Vec<crate::o
             }
         }
     }
-    batches.into_iter().map(|parts| ExtendedWrite::Load { parts, is_restore }.into_write()).collect()
+    batches.into_iter().map(|parts| Write::Load { parts: parts.into(), is_restore }.checked()).collect()
 }

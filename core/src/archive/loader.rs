@@ -4,7 +4,7 @@ use super::{Part, Record, expiring_batches, loading_writes, restoring_batches};
 use crate::error::Error;
 use crate::mutation::ExtraMutation;
 use crate::name::BucketName;
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, Write};
 use crate::types::Version;
 
 /// A bucket that is being filled.
@@ -53,7 +53,7 @@ impl Loader {
                 let complete = parts.iter().filter(|part| !part.more);
                 keys = complete.filter(|part| part.ttl_ms.is_none_or(|ttl_ms| ttl_ms > elapsed_ms)).count() as u64;
                 parts.iter_mut().for_each(|part| part.age(elapsed_ms));
-                loading_writes(parts, true)?.into_iter().map(Write::from).collect()
+                loading_writes(parts, true)?
             }
             // The bucket is new, so only an earlier attempt can have set any.
             Part::Functions(functions) => vec![Write::SetFunctions { former: Version(0), functions }],

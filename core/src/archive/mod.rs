@@ -45,11 +45,11 @@
 //! reader skips unknown kinds from 128 on, and refuses others.
 
 mod batches;
-pub(crate) mod loader;
+pub mod loader;
 mod reader;
 #[cfg(test)]
 mod tests;
-pub(crate) mod unfinished_buckets;
+pub mod unfinished_buckets;
 mod writer;
 
 use thiserror::Error;

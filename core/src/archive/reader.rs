@@ -42,13 +42,13 @@ pub enum Record {
 pub enum Part {
     /// A part that every version reads.
     Record(Record),
-    /// A part of the bucket's history, for [`ExtendedWrite::Replay`](crate::operation::ExtendedWrite::Replay).
+    /// A part of the bucket's history, for [`Write::Replay`](crate::operation::Write::Replay).
     History(Bytes),
     /// Parts of the bucket's collections.
     Collections {
         /// When they were read, in milliseconds since 1970.
         read_ms: u64,
-        /// The parts, for [`ExtendedWrite::Load`](crate::operation::ExtendedWrite::Load).
+        /// The parts, for [`Write::Load`](crate::operation::Write::Load).
         parts: Vec<collection::Part>,
     },
     /// The bucket's functions.
@@ -358,7 +358,7 @@ fn entries(payload: Bytes) -> Result<(u64, Vec<Entry>), DecodeError> {
         if !is_valid {
             return Err(DecodeError("an entry is outside the limits"));
         }
-        entries.push(Entry { key, value, version, ttl_ms });
+        entries.push(Entry::plain(key, value, version, ttl_ms));
     }
     Ok((read_ms, entries))
 }

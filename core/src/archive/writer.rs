@@ -9,9 +9,8 @@ use super::{
 };
 use crate::codec::Codec;
 use crate::machine::settings::LimitsChange;
-use crate::operation::BucketInfo;
 use crate::operation::bucket_state::{BucketState, Omission};
-use crate::operation::typed::{Content, Entry};
+use crate::operation::{BucketInfo, Content, Entry};
 use crate::system::Identities;
 use crate::types::Version;
 

@@ -12,7 +12,7 @@
 
 mod cursor;
 mod macros;
-pub(crate) mod protobuf;
+pub mod protobuf;
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -10,7 +10,7 @@ use std::ops::{ControlFlow, Range};
 use bytes::{Buf, Bytes};
 
 use super::head::Head;
-use super::internal::{HELD_BYTES_MAX, LeanReads};
+use super::lean_reads::{HELD_BYTES_MAX, LeanReads};
 use super::{Cell, Collection, ELEMENTS, Element, Kind, Pages, Result, check_count, too_many_bytes};
 use crate::error::Error;
 use crate::limits::TTL_MS_MAX;

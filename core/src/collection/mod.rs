@@ -19,19 +19,19 @@
 mod bitmap;
 mod change;
 mod edit;
-pub(crate) mod field_expiry;
+pub mod field_expiry;
 mod fields;
 pub(crate) mod head;
 #[cfg(feature = "model")]
 pub(crate) mod inspection;
 #[doc(hidden)]
-pub mod internal;
-pub(crate) mod operation;
+pub mod lean_reads;
+pub mod operation;
 pub(crate) mod page;
 mod part;
-pub(crate) mod parts;
+pub mod parts;
 mod sorted_set;
-mod spill;
+pub mod spill;
 pub mod stream;
 mod summary;
 #[cfg(test)]
@@ -53,7 +53,7 @@ use edit::Edit;
 pub(crate) use edit::largest_element_in;
 use field_expiry::Clock;
 use head::Head;
-use internal::HELD_BYTES_MAX;
+use lean_reads::HELD_BYTES_MAX;
 pub use page::Cell;
 use page::{Page, Subtree};
 pub use part::{Element, Part};
@@ -94,7 +94,7 @@ pub trait Pages {
     }
 
     /// Returns the space for the edited pages that do not fit into memory. Only the state machine has one.
-    fn spill_space(&self) -> Option<&dyn internal::SpillSpace> {
+    fn spill_space(&self) -> Option<&dyn spill::SpillSpace> {
         None
     }
 }

@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 
 use super::change::Change;
 use super::edit::Edit;
-use super::internal::LeanReads;
+use super::lean_reads::LeanReads;
 use super::{Cell, Collection, ELEMENTS, Pages, Result, check_count, check_size};
 
 pub(super) const SCORES: usize = 1;

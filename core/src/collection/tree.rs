@@ -18,7 +18,7 @@ use bytes::Bytes;
 
 use super::change::Change;
 use super::fields::{compare, put_string};
-use super::internal::steps_for;
+use super::lean_reads::steps_for;
 use super::page::{Cell, Finger, Growth, Item, Page, Place, Subtree, Totals};
 use super::{Pages, Result};
 use crate::error::Error;

@@ -6,14 +6,13 @@
 //! run while that write is committing.
 //!
 //! A shard makes all decisions (`shard/execution/`). Its caller:
-//! 1. passes tasks to [`Inbox::task`](crate::Inbox::task). The answer is a [`Reply::Task`](crate::internal::Reply::Task);
+//! 1. passes tasks to [`Inbox::task`](crate::Inbox::task). The answer is a [`Reply::Task`](crate::operation::Reply::Task);
 //! 2. carries [notices](crate::wire::Notice) between the nodes;
 //! 3. runs each round on any thread, with an [`Interpreter`], and passes the result to
 //!    [`Inbox::round_finished`](crate::Inbox::round_finished);
 //! 4. tells the [woken](FinishedRound::woken) clients, on any node, to send their tasks again.
 
 #[doc(hidden)]
-pub mod internal;
 pub(crate) mod message;
 mod meter;
 mod operations;
@@ -27,8 +26,12 @@ pub(crate) mod waiters;
 
 use bytes::Bytes;
 
+pub use crate::machine::deletions::TaskPosition;
 pub use message::Message;
+pub use meter::{STEPS_PER_COMMAND_MAX, TimeCheck};
+pub use operations::run_operations;
 pub use overlay::Overlay;
+pub use overlay::limits::TaskView;
 pub use round::{FinishedRound, Round};
 pub use source::ViewPages;
 pub use turns::Turns;
@@ -99,4 +102,9 @@ pub enum Outcome {
     Failed(Error),
     /// This node cannot run the program. The node that has received the task then runs it.
     Unsupported,
+}
+
+/// Drops the tasks of a waiting round for which nobody waits any more. The round must run even without tasks.
+pub fn drop_abandoned_tasks(round: &mut Round, now_ms: u64) {
+    round.tasks.retain(|queued| now_ms < queued.awaited_until_ms());
 }

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::source::ViewHead;
 use crate::name::Key;
-use crate::operation::typed::Entry;
+use crate::operation::Entry;
 
 /// The most rounds of a chain, and the most that all but the last may have read and written.
 const CHAIN_ROUNDS_MAX: usize = 32;

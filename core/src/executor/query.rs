@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::internal::TaskView;
+use super::TaskView;
 use super::predecessor::Predecessor;
 use super::source::{Moment, Source};
 use super::waiters::Waiters;

@@ -25,7 +25,7 @@ use crate::machine::reply::sizes::ReplySizes;
 use crate::machine::state::Machine;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::keyspace::locks::Attributes;
-use crate::operation::typed::{Entry, Reply};
+use crate::operation::{Entry, Reply};
 use crate::store::{Detail, Outline, StoreError};
 use crate::types::{LogIndex, Term, Version};
 use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS};

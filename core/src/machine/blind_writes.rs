@@ -11,8 +11,7 @@ use crate::machine::writes::is_put;
 use crate::mutation::{Mutation, is_on};
 use crate::name::KeyRange;
 use crate::operation::keyspace::KeyspaceWrite;
-use crate::operation::typed::{Command, Write};
-use crate::operation::{Comparison, TransactionOp, WriteId};
+use crate::operation::{Command, Comparison, TransactionOp, Write, WriteId};
 use crate::storage_jobs::Committed;
 use crate::store::Read;
 

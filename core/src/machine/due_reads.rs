@@ -5,9 +5,8 @@
 
 use super::read::Catalog;
 use crate::name::BucketName;
-use crate::operation::Moment;
 use crate::operation::keyspace::{KeyspaceRead, Outcome};
-use crate::operation::typed::{Entry, ReadOp, Reply};
+use crate::operation::{Entry, Moment, ReadOp, Reply};
 
 impl Catalog {
     /// Returns whether anything in the group may have expired by `clock_ms`.

@@ -26,7 +26,7 @@ use crate::limits::ENTRY_BYTES_MAX;
 use crate::machine::pieces::Piece;
 use crate::machine::rounds::receipts::Receipts;
 use crate::machine::writes::is_of_collections;
-use crate::operation::typed::Command;
+use crate::operation::Command;
 use crate::types::Term;
 use crate::wire::format::{FORMAT_MAX, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_TASKS};
 
@@ -84,6 +84,16 @@ impl EntryBuilder {
         let mut bytes = vec![0; ENTRY_HEADER_BYTES];
         bytes[0] = FORMAT;
         EntryBuilder { bytes, count: 0, flags: 0 }
+    }
+
+    /// Returns whether the entry has room for a command.
+    pub fn fits(&self, command: &Command) -> bool {
+        self.len() + COMMAND_HEADER_BYTES + command.encoded_len() <= crate::limits::ENTRY_BYTES_MAX
+    }
+
+    /// Adds a command that has no receipts.
+    pub fn push(&mut self, command: &Command) {
+        self.push_with_receipts(command, super::rounds::receipts::NO_RECEIPTS);
     }
 
     pub(crate) fn of_piece(piece: &Piece) -> EntryBuilder {
@@ -224,6 +234,18 @@ pub struct EntryCommands {
     format: u8,
     input: Cursor,
     remaining: u32,
+}
+
+impl Iterator for EntryCommands {
+    type Item = Result<Command, DecodeError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        self.next_command()
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.remaining(), Some(self.remaining()))
+    }
 }
 
 impl EntryCommands {

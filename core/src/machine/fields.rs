@@ -11,11 +11,10 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::{Codec, codec};
-use crate::codec::{Cursor, DecodeError};
+use crate::codec::{Codec, Cursor, DecodeError, codec};
 use crate::limits::{BUCKET_NAME_BYTES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::{BucketInfo, ChangesRead, Entry as PlainEntry, OpResult};
+use crate::operation::{BucketInfo, ChangesRead, Entry, OpResult};
 use crate::types::{GroupId, Term, Version};
 
 pub(crate) fn put_key(key: &Key, out: &mut Vec<u8>) {
@@ -80,7 +79,6 @@ impl Codec for BucketName {
 codec! { struct Version { 0 } }
 codec! { struct Term { 0 } }
 codec! { struct KeyRange { start, end } }
-codec! { struct PlainEntry { key, value, version, ttl_ms } }
 codec! { struct OpResult { affected, entry, keys } }
 codec! { struct ChangesRead { bucket, range, from, waits, with_previous, bytes_max } }
 

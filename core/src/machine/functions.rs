@@ -14,7 +14,7 @@ use crate::machine::applier::{Applier, Failure, Outcome};
 use crate::machine::record::{ValueRecord, damaged};
 use crate::machine::{Catalog, Machine};
 use crate::name::BucketName;
-use crate::operation::typed::{Entry, Reply};
+use crate::operation::{Entry, Reply};
 use crate::small_limits::VALUE_BYTES_MAX;
 use crate::store::{Read, StoreError};
 use crate::types::Version;

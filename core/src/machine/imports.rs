@@ -19,7 +19,7 @@ use crate::mutation::ExtraMutation;
 use crate::name::BucketName;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::replication::{ETCD, Import, ImportInfo, ReplicationStep, Token};
-use crate::operation::typed::{Command, Entry, Reply, Write};
+use crate::operation::{Command, Entry, Reply, Write};
 use crate::sorted::SortedMap;
 use crate::wire::format::FORMAT_WITH_FORKS;
 

@@ -14,9 +14,10 @@ use super::record::{Lineage, StoredRecord, ValueRecord};
 use super::rounds::receipts::Receipts;
 use super::{Bucket, Machine, StoredPages};
 use crate::collection::{Collection, Kind};
-use crate::model::state::{self as plain, ChangeKind, Content, Event, Note};
+use crate::model::state as plain;
+use crate::model::state::{ChangeKind, Content, Event, Note};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::typed::Command;
+use crate::operation::Command;
 use crate::storage_jobs::Committed;
 use crate::store::Read;
 use crate::types::{Term, Version};
@@ -230,7 +231,7 @@ impl RecentChange {
     fn event(&self, history: Option<Version>) -> Event {
         let (kind, new, is_plain) = match &self.kind {
             RecentKind::Put { value, expiry_ms, content, .. } => {
-                let is_plain = *content == crate::internal::Content::Value;
+                let is_plain = *content == crate::operation::Content::Value;
                 (ChangeKind::Put, Some((value.clone(), expiry_ms.map(u64::from))), is_plain)
             }
             RecentKind::Delete(_) => (ChangeKind::Delete, None, true),

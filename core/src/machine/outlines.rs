@@ -8,7 +8,7 @@ use crate::codec::DecodeError;
 use crate::collection::Summary;
 use crate::machine::keys::{KIND_DATA, KIND_REPLACED, kind_of};
 use crate::machine::record::{StoredRecord, ValueHeader, ValueRecord, damaged};
-use crate::operation::typed::{Content, Entry};
+use crate::operation::{Content, Entry};
 use crate::store::{Detail, Outline, Read, StoreError};
 
 /// Returns how many of the first bytes of a record its outline must have. That is at least one, if the record has any.

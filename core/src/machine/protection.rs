@@ -16,7 +16,7 @@ use crate::machine::{Catalog, Machine};
 use crate::mutation::ExtraMutation;
 use crate::name::{BucketName, KeyRange};
 use crate::operation::key_uses::UsesKeys;
-use crate::operation::typed::{Command, Reply, Write};
+use crate::operation::{Command, Reply, Write};
 use crate::store::{Read, StoreError};
 use crate::wire::format::FORMAT_WITH_FORKS;
 

@@ -18,8 +18,7 @@ use crate::machine::record::{Bucket, Lineage, StoredRecord, ValueRecord, damaged
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::BucketInfo;
-use crate::operation::typed::{Entry, Reply};
+use crate::operation::{BucketInfo, Entry, Reply};
 use crate::small_limits;
 use crate::sorted::SortedMap;
 use crate::store::{Read, StoreError};

@@ -22,8 +22,7 @@ use crate::machine::entry::Stamp;
 use crate::machine::keys::{self, Generation};
 use crate::name::BucketName;
 use crate::operation::keyspace::locks::{Attributes, Behavior};
-use crate::operation::typed::{Content, Entry};
-use crate::operation::{BucketInfo, KeyValue};
+use crate::operation::{BucketInfo, Content, Entry, KeyValue};
 use crate::store::{Read, StoreError};
 use crate::types::{GroupId, LogIndex, Term, Version};
 

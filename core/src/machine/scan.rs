@@ -17,7 +17,7 @@ use crate::machine::record::ValueHeader;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::typed::{Content, Entry};
+use crate::operation::{Content, Entry};
 use crate::store::{Detail, Read, StoreError};
 use crate::types::{GroupId, Version};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::refusal::Why;
 use super::rules::Outcome;
-use crate::internal::Write;
+use crate::operation::Write;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::system::SystemWrite;
 

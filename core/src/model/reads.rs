@@ -9,10 +9,10 @@ use super::difference::{compare, compare_lists};
 use super::generator::Generator;
 use super::state::{Bucket, ChangeKind, Content, History, Keyspace};
 use crate::collection::Summary;
-use crate::internal::{Entry, Policy, ReadOp, Reply};
+use crate::machine::settings::Policy;
 use crate::name::{BucketName, KeyRange};
 use crate::operation::keyspace::{Found, KeyspaceRead, Outcome, Query};
-use crate::operation::{Transaction, TransactionOp, TransactionResult};
+use crate::operation::{Entry, ReadOp, Reply, Transaction, TransactionOp, TransactionResult};
 use crate::shipping::Replay;
 use crate::store::MemoryStore;
 use crate::types::Version;
@@ -69,7 +69,7 @@ impl Reads<'_> {
     }
 
     fn read_keyspace(&mut self, read: KeyspaceRead) -> Result<Outcome, String> {
-        match self.read(ReadOp::from(read.of(self.name.clone())))? {
+        match self.read(ReadOp::of_keyspace(self.name.clone(), read))? {
             Reply::Keyspace { outcome, .. } => Ok(outcome),
             reply => Err(unexpected(reply)),
         }

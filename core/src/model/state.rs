@@ -8,8 +8,8 @@ use imbl::{OrdMap, OrdSet, Vector};
 
 use crate::collection::Kind;
 use crate::error::Error;
-use crate::internal::Reply;
 use crate::name::BucketName;
+use crate::operation::Reply;
 use crate::operation::keyspace::ImportState;
 use crate::operation::keyspace::locks::{Attributes, LockSession};
 use crate::operation::replication::Import;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::typed::Entry;
+use super::Entry;
 use crate::name::{BucketName, KeyRange};
 use crate::types::Version;
 

@@ -3,20 +3,19 @@
 //! [`Write`] has the writes, [`ReadOp`] the reads, and [`Reply`] the replies to both. In a bucket with
 //! history, "the group's version" means the bucket's own.
 //!
-//! These types are released, so they cannot grow. drey itself uses those of the same names in
-//! `internal`, which this folder defines. The bytes and the effect of each write are in `machine::writes`.
+//! The bytes and the effect of each write are in `machine::writes`.
 
-pub(crate) mod bucket_state;
+pub mod bucket_state;
 mod changes;
 mod entry;
 mod history;
-pub(crate) mod key_uses;
+pub mod key_uses;
 pub mod keyspace;
 pub(crate) mod needs;
 mod owner;
 mod read;
 mod read_keys;
-pub(crate) mod replication;
+pub mod replication;
 mod reply;
 mod request;
 mod transaction;
@@ -33,19 +32,10 @@ pub use transaction::{
 };
 pub use write::{BatchOp, Condition, WriteId};
 
-#[allow(deprecated, reason = "it is released")]
-pub use crate::released::{
-    Change, ChangeKind, Changes, Command, Entry, ExtendedRead, ExtendedReply, ExtendedWrite, Operation, Page, ReadOp,
-    Reply, Request, Write,
-};
-
-/// The types that can grow.
-pub(crate) mod typed {
-    pub use super::changes::{Change, ChangeKind, Changes};
-    pub use super::entry::{Content, Entry};
-    pub(crate) use super::needs::SpaceNeeded;
-    pub use super::read::ReadOp;
-    pub use super::reply::{Page, Reply};
-    pub use super::request::{Operation, Request};
-    pub use super::write::{Command, Write};
-}
+pub use changes::{Change, ChangeKind, Changes};
+pub use entry::{Content, Entry};
+pub(crate) use needs::SpaceNeeded;
+pub use read::ReadOp;
+pub use reply::{Page, Reply};
+pub use request::{Operation, Request};
+pub use write::{Command, WRITE_NAMES, Write};

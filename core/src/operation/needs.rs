@@ -2,10 +2,9 @@
 //! it has stated all of this. The format that a write needs is in `machine::writes::format`, and its keys are in
 //! [`super::key_uses`].
 
-use super::BatchOp;
 use super::key_uses::{Keys, Reading, UsesKeys};
 use super::keyspace::{ImportStep, KeyspaceWrite};
-use super::typed::{Operation, ReadOp, Write};
+use super::{BatchOp, Operation, ReadOp, Write};
 use crate::limits::{KEY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
 use crate::name::{BucketName, Key};
 use crate::operation::replication::ReplicationStep;

@@ -6,8 +6,7 @@
 use sha2::{Digest, Sha256};
 
 use crate::name::BucketName;
-use crate::operation::WriteId;
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, Write, WriteId};
 use crate::system::Identity;
 
 /// An identity, as the owner of something that callers name.

@@ -4,9 +4,8 @@
 use super::ReadMode;
 use super::keyspace::KeyspaceRead;
 #[cfg(doc)]
-use super::typed::{Changes, Page};
-use super::typed::{Entry, Reply};
-use super::{ChangesRead, Moment};
+use super::{Changes, Page};
+use super::{ChangesRead, Entry, Moment, Reply};
 use crate::codec::Codec;
 use crate::error::Error;
 use crate::name::{BucketName, Key, KeyRange};
@@ -89,7 +88,7 @@ pub enum ReadOp {
     },
     /// Reads the members of the cluster from the system group. Returns [`Reply::Members`].
     Members,
-    /// Reads nothing, for a [batch](crate::internal::ReadBatches) of reads. Returns [`Reply::ReadIndex`], or
+    /// Reads nothing, for a [batch](crate::storage_jobs::read_batches::ReadBatches) of reads. Returns [`Reply::ReadIndex`], or
     /// [`Reply::Done`] if the replica would leave a read to its leader.
     ReadIndex,
     /// Reads changes, or waits for one until its deadline. Returns [`Reply::Changes`] or
@@ -224,6 +223,14 @@ pub enum ReadOp {
         /// With a larger reply, it returns [`Reply::TooLarge`].
         bytes_max: usize,
     },
+}
+
+crate::codec::variants! {
+    ReadOp {
+        Get, GetMany, Outlines, Count, Scan, ScanNext, ScanEnd, ListBuckets, DescribeBucket, Members, ReadIndex,
+        Changes, ChangesEnd, StoredChanges, GetAt, ScanAt, KeyHistory, Histories, Export, Elements, Functions,
+        KeptReply, States, Imports, Policies, Protected, Growing, Keyspace
+    }
 }
 
 impl ReadOp {

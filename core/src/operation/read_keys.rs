@@ -2,7 +2,7 @@
 
 use super::key_uses::{Reading, UsesKeys};
 use super::keyspace::KeyspaceRead;
-use super::typed::{Operation, ReadOp};
+use super::{Operation, ReadOp};
 use crate::name::{Key, KeyRange};
 
 impl Operation {

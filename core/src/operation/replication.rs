@@ -136,7 +136,7 @@ impl Import {
 }
 
 impl ImportInfo {
-    /// Reads the value of an entry in the reply to [`ReadOp::Imports`](crate::internal::ReadOp::Imports).
+    /// Reads the value of an entry in the reply to [`ReadOp::Imports`](crate::operation::ReadOp::Imports).
     pub fn decode(value: Bytes) -> Result<ImportInfo, DecodeError> {
         ImportInfo::from_bytes(value)
     }

@@ -6,10 +6,10 @@ use bytes::Bytes;
 
 use super::bucket_state::BucketState;
 use super::keyspace::{Header, Outcome};
-use super::typed::{Changes, Entry, ReadOp};
-#[cfg(doc)]
-use super::typed::{Operation, Write};
 use super::{Branch, ChangesRead, HistoryInfo, KeyHistory};
+use super::{Changes, Entry, ReadOp};
+#[cfg(doc)]
+use super::{Operation, Write};
 use crate::codec::Tagged;
 use crate::disk_space::{DiskSpace, DiskSpaceLevel};
 use crate::error::Error;
@@ -182,6 +182,15 @@ pub enum Reply {
     KeptError(Error),
     /// The reply to [`ReadOp::States`].
     States(Vec<BucketState>),
+}
+
+crate::codec::variants! {
+    Reply {
+        Put, Delete, Batch, Txn, Expire, DeleteRange, Created, Dropped, SessionOpened, Members, Entry, TooLarge,
+        Entries, Page, Buckets, Status, Changes, ChangesForgotten, ChangesAwaited, Done, EntriesAt, KeyHistory,
+        Histories, Transaction, Keyspace, Task, HistoryAwaited, ChangesOnDisk, ExpiryAwaited, ReadIndex, KeptError,
+        States
+    }
 }
 
 impl Reply {

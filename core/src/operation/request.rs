@@ -1,8 +1,8 @@
 //! A request to a shard.
 
-use super::typed::{Command, ReadOp};
+use super::{Command, ReadOp};
 #[cfg(doc)]
-use super::{ShardStatus, typed::Reply};
+use super::{Reply, ShardStatus};
 use crate::types::{GroupId, NodeId};
 
 /// A request with its deadline.

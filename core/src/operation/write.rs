@@ -4,9 +4,9 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::keyspace::KeyspaceWrite;
-#[cfg(doc)]
-use super::typed::{ReadOp, Reply};
 use super::{Moment, Transaction};
+#[cfg(doc)]
+use super::{ReadOp, Reply};
 use crate::collection::Edits;
 use crate::collection::parts::Parts;
 use crate::machine::LoggedRound;
@@ -289,6 +289,14 @@ pub enum Write {
     },
 }
 
+crate::codec::variants! {
+    Write {
+        CreateBucket, DropBucket, RenameBucket, SkipVersions, Put, Delete, Expire, DeleteRange, Txn, OpenSession,
+        Batch, System, CreateWithHistory, SetHistory, Compact, Replay, Transaction, Keyspace, Edits, LoggedRound,
+        Load, SetFunctions, Replicate, Protect, SetBackup, ChangeBackup, ChangeRegions, ChangeAccess, SetLimits, Evict
+    }
+}
+
 impl Write {
     /// The write without an effect with which a node learns the outcome of another write that had the same id. It
     /// returns the reply of that write, [`Reply::KeptError`], or [`Reply::Done`] if the id was unused.
@@ -378,3 +386,19 @@ pub enum Condition {
     /// The key exists (true), or does not exist (false).
     Exists(bool),
 }
+
+/// The names of the kinds of writes in metrics, the most frequent first.
+pub const WRITE_NAMES: [&str; 12] = [
+    "put",
+    "delete",
+    "expire",
+    "batch",
+    "txn",
+    "delete_range",
+    "open_session",
+    "create_bucket",
+    "drop_bucket",
+    "rename_bucket",
+    "skip_versions",
+    "change_members",
+];

@@ -6,8 +6,7 @@ use bytes::Bytes;
 
 use super::key_uses::{Effect, KeyUse, UsesKeys};
 use super::keyspace::KeyspaceWrite;
-use super::typed::{Command, Write};
-use super::{BatchOp, Condition};
+use super::{BatchOp, Command, Condition, Write};
 use crate::name::{Key, KeyRange};
 use crate::system::SystemWrite;
 

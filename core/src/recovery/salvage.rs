@@ -143,7 +143,7 @@ pub fn salvage(
     Some(reading.end(lost))
 }
 
-/// Visits the pages of an [`ExtendedRead::Export`](crate::operation::ExtendedRead::Export) of a
+/// Visits the pages of an [`ReadOp::Export`](crate::operation::ReadOp::Export) of a
 /// bucket. Returns whether the bucket has history.
 ///
 /// # Errors
@@ -208,7 +208,7 @@ impl Reading<'_> {
             let key = Key::new(entry.key)?;
             visit_parts(self.pages, &key, record, self.machine.clock_ms(), drop)?;
             visit_parts(self.pages, &key, record, self.machine.clock_ms(), |part| {
-                (self.visit)(Part { ttl_ms: entry.ttl_ms, ..part }.to_entry())
+                (self.visit)(Entry::of_elements(&Part { ttl_ms: entry.ttl_ms, ..part }))
             })?;
         } else {
             (self.visit)(entry.into());

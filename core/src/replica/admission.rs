@@ -9,7 +9,7 @@ use crate::limits::UNAPPLIED_BYTES_MAX;
 use crate::machine::rounds::receipts::NO_RECEIPTS;
 use crate::machine::{BucketBounds, steps_with_walls_ahead};
 use crate::name::BucketName;
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, Write};
 use crate::replica::proposals::{Accepted, Waiter, can_be_split};
 use crate::replica::{Replica, Turn};
 use crate::scheduler::cost::Cost;

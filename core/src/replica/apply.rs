@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::error::Error;
 use crate::machine::entry::Stamp;
-use crate::operation::typed::Reply;
+use crate::operation::Reply;
 use crate::output::Output;
 use crate::replica::{Replica, Turn};
 use crate::storage_jobs::job::StorageJob;

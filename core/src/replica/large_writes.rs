@@ -11,7 +11,7 @@ use crate::machine::Portions;
 use crate::machine::entry::put_command_head;
 use crate::machine::pieces::Piece;
 use crate::name::BucketName;
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, Write};
 use crate::replica::proposals::{Accepted, Waiter};
 use crate::sorted::SortedSet;
 use crate::types::LogIndex;

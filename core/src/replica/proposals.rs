@@ -12,7 +12,7 @@ use crate::machine::pieces::PIECE_HEADER_BYTES;
 use crate::machine::rounds::receipts::Receipts;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::typed::{Command, Reply};
+use crate::operation::{Command, Reply};
 use crate::raft::ProposeError;
 use crate::replica::clock_sync::EntryHeader;
 use crate::replica::large_writes::LargeWrites;

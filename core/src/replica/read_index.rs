@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 
 use crate::machine::due_reads::AwaitedExpiry;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::typed::ReadOp;
+use crate::operation::ReadOp;
 use crate::sorted::SortedMap;
 use crate::types::{GroupId, LogIndex, RequestId, Term};
 

@@ -3,7 +3,7 @@
 
 use crate::error::Error;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::typed::ReadOp;
+use crate::operation::ReadOp;
 use crate::output::{Output, ReadRound};
 use crate::placement::SYSTEM_GROUP;
 use crate::replica::lag::Lag;

@@ -4,7 +4,7 @@ use crate::knobs::Knob;
 use crate::machine::Extent;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::replication::ReplicationStep;
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, Write};
 use crate::small_limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
 
 const BULKY_BYTES_MIN: usize = 32 << 10;

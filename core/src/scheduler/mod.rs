@@ -5,8 +5,8 @@
 //! - [`queue`] has the expensive writes that a leader has not accepted yet, and [`window`] those in flight;
 //! - [`storage`] orders the jobs of a shard's store.
 
-pub(crate) mod cost;
+pub mod cost;
 pub(crate) mod pace;
 pub(crate) mod queue;
-pub(crate) mod storage;
+pub mod storage;
 pub(crate) mod window;

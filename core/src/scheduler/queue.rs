@@ -13,8 +13,7 @@ use bytes::Bytes;
 
 use crate::error::Error;
 use crate::name::BucketName;
-use crate::operation::typed::Command;
-use crate::operation::{BatchOp, Owner, WriteId};
+use crate::operation::{BatchOp, Command, Owner, WriteId};
 use crate::scheduler::cost::Cost;
 use crate::sorted::SortedMap;
 use crate::types::RequestId;

@@ -1,6 +1,6 @@
 //! The results of storage jobs.
 
-use crate::operation::typed::Reply;
+use crate::operation::Reply;
 use crate::output::{Event, Output};
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;

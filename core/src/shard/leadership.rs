@@ -6,8 +6,7 @@
 use crate::disk_space::DiskSpaceLevel;
 use crate::error::Error;
 use crate::leader_balance::{self, BALANCE_EVERY_MS, LeadershipOffer, LedGroup, SlowDisk};
-use crate::operation::GroupStatus;
-use crate::operation::typed::Reply;
+use crate::operation::{GroupStatus, Reply};
 use crate::output::Output;
 use crate::raft::LeaderRank;
 use crate::replica::Replica;

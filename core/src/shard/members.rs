@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::operation::typed::Command;
+use crate::operation::Command;
 use crate::output::Output;
 use crate::placement::SYSTEM_GROUP;
 use crate::replica::Replica;

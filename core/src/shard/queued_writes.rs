@@ -1,7 +1,7 @@
 //! Puts expensive and bulky writes into the [queue](crate::scheduler::queue) of their group, and takes them out in their turn.
 
 use crate::error::Error;
-use crate::operation::typed::Command;
+use crate::operation::Command;
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
 use crate::scheduler::cost::Cost;

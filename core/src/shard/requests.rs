@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::operation::typed::{Command, ReadOp};
+use crate::operation::{Command, ReadOp};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{GroupId, NodeId, RequestId, Version};
 

@@ -12,7 +12,7 @@ use std::mem;
 
 use crate::error::Error;
 use crate::name::BucketName;
-use crate::operation::typed::{Command, ReadOp, Reply, Write};
+use crate::operation::{Command, ReadOp, Reply, Write};
 use crate::scheduler::cost::Cost;
 use crate::scheduler::queue::Identity;
 use crate::shard::Shard;

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use crate::error::Error;
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, Write};
 use crate::output::{Event, Output};
 use crate::placement::SYSTEM_GROUP;
 use crate::replica::Replica;

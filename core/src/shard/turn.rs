@@ -9,7 +9,7 @@ use crate::executor::{FinishedRound, Message, Task};
 use crate::input::Input;
 use crate::limits::REQUESTS_PENDING_MAX;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::typed::Request;
+use crate::operation::Request;
 use crate::output::{Effects, Output};
 use crate::shard::Shard;
 use crate::shard::execution::TaskInput;

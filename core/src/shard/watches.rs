@@ -5,8 +5,7 @@
 //! last one.
 
 use crate::error::Error;
-use crate::operation::ChangesRead;
-use crate::operation::typed::{ReadOp, Reply};
+use crate::operation::{ChangesRead, ReadOp, Reply};
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
 use crate::shard::requests::{Pending, Progress, Stage};

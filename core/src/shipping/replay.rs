@@ -12,7 +12,7 @@ use crate::machine::Machine;
 use crate::machine::entry::{Stamp, stamp_of};
 use crate::name::BucketName;
 use crate::operation::bucket_state::BucketState;
-use crate::operation::typed::{ReadOp, Reply};
+use crate::operation::{ReadOp, Reply};
 use crate::storage_jobs::job::{StorageDone, StorageJob};
 use crate::storage_jobs::{Committed, Origin, SnapshotMeta, StorageWorker, version_in_first_chunk};
 use crate::store::{Store, StoreError};

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use crate::budget::Budget;
 use crate::machine::Machine;
-use crate::operation::typed::ReadOp;
+use crate::operation::ReadOp;
 use crate::sorted::SortedMap;
 use crate::types::GroupId;
 

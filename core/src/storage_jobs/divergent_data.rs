@@ -86,13 +86,13 @@ pub fn visit_divergent_data(
             if let Ok(record @ ValueRecord { is_head: false, .. }) = ValueRecord::decode(record) {
                 let version = record.version;
                 let (key, value) = (key.slice(data.len()..), record.value);
-                visit(&name, Entry { key, value, version, ttl_ms: None });
+                visit(&name, Entry::plain(key, value, version, None));
             }
             ControlFlow::Continue(())
         })?;
         let (start, end) = divergent.heap(bucket.created_version).range(&KeyRange::default());
         reader.scan(&start, &end, false, &mut |_, part| {
-            Part::from_bytes(part).into_iter().for_each(|part| visit(&name, part.to_entry()));
+            Part::from_bytes(part).into_iter().for_each(|part| visit(&name, Entry::of_elements(&part)));
             ControlFlow::Continue(())
         })?;
     }

@@ -24,13 +24,13 @@ mod chunk;
 mod divergent_data;
 mod in_memory;
 mod inline;
-pub(crate) mod inspection;
+pub mod inspection;
 mod installation;
 pub(crate) mod job;
-pub(crate) mod long_jobs;
+pub mod long_jobs;
 mod preparation;
 mod progress;
-pub(crate) mod read_batches;
+pub mod read_batches;
 pub(crate) mod reader;
 mod scans;
 mod snapshot_reader;
@@ -55,7 +55,8 @@ pub use reader::{FinishedRead, Reader, SlowRead};
 pub use view::StateView;
 pub use worker::StorageWorker;
 
-pub use crate::released::{Started, StorageDone, StorageJob, TicketedRead};
+pub use job::{StorageDone, StorageJob, TicketedRead};
+pub use reader::Started;
 
 use crate::machine::entry::Stamp;
 use crate::types::{LogIndex, NodeId, Term, Version};

@@ -19,8 +19,7 @@ use crate::error::Error;
 use crate::executor::{Interpreter, Task, query};
 use crate::knobs::Knob;
 use crate::mutation::ExtraMutation;
-use crate::operation::ReadMode;
-use crate::operation::typed::{ReadOp, Reply};
+use crate::operation::{ReadMode, ReadOp, Reply};
 use crate::sorted::SortedMap;
 use crate::types::{GroupId, LogIndex};
 

@@ -13,7 +13,7 @@ use crate::limits::{HISTORY_SCANS_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS
 use crate::machine::keys::group_range;
 use crate::machine::{ElementScan, Export, Failure, PastScan, Scan, ScanEnd};
 use crate::name::BucketName;
-use crate::operation::typed::{Page, Reply};
+use crate::operation::{Page, Reply};
 use crate::sorted::SortedMap;
 use crate::storage_jobs::StateView;
 use crate::store::Pinned;

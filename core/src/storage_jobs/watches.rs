@@ -14,7 +14,7 @@ use crate::machine::{Bucket, Histories, History, Machine, Watch};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::keyspace::{KeyspaceRead, Outcome};
-use crate::operation::typed::{ReadOp, Reply};
+use crate::operation::{ReadOp, Reply};
 use crate::sorted::SortedSet;
 use crate::storage_jobs::waiting::Watches;
 use crate::system::Members;

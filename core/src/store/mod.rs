@@ -13,7 +13,7 @@ use thiserror::Error;
 #[cfg(any(test, feature = "contract"))]
 pub mod contract;
 mod memory;
-pub(crate) mod outline;
+pub mod outline;
 mod overlay;
 
 pub use memory::{MemoryStore, MemoryView};

@@ -10,7 +10,7 @@ use crate::sorted::IndirectSort;
 /// The length of a value and its first bytes, which an engine keeps near the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Outline<H = Bytes> {
-    /// The beginning of the value: at least its [header](crate::internal::header_len), and all of it if the engine has
+    /// The beginning of the value: at least its [header](crate::machine::outlines::header_len), and all of it if the engine has
     /// had to load it anyway.
     pub start: H,
     /// The length of the whole value.

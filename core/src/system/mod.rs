@@ -6,12 +6,12 @@
 //! ([`reconcile`]). A leaving member remains one until every group has removed it. Only then is it
 //! forgotten, and its id is never used again.
 
-pub(crate) mod access;
+pub mod access;
 mod backup_setting;
 mod backup_state;
 mod changes;
 mod encoding;
-pub(crate) mod fencing;
+pub mod fencing;
 pub(crate) mod format_upgrade;
 mod identities;
 #[cfg(feature = "model")]
@@ -20,7 +20,7 @@ mod members;
 pub(crate) mod pending_members;
 pub(crate) mod preflight;
 pub(crate) mod reconcile;
-pub(crate) mod regions;
+pub mod regions;
 mod revoked;
 pub(crate) mod votes;
 mod write;

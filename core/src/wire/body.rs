@@ -4,19 +4,18 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::Notice;
 use super::format::{
     FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_FLOW_CONTROL, FORMAT_WITH_FORKS, FORMAT_WITH_TASKS,
 };
 use super::fragments::Lane;
-use super::read;
+use super::{Notice, read};
 use crate::clock_report::{ClockReading, ClockReport};
 use crate::codec::DecodeError;
 use crate::disk_space::DiskSpaceLevel;
 use crate::limits::SCRUB_PART_BYTES_MAX;
 use crate::machine::keys::SUFFIX_BYTES_MAX;
 use crate::machine::reply;
-use crate::operation::typed::Reply;
+use crate::operation::Reply;
 use crate::raft::{Message, NUMBER_MAX};
 use crate::storage_jobs::SnapshotMeta;
 use crate::system::Members;
@@ -170,8 +169,7 @@ pub(super) fn decode(kind: u8, bytes: Bytes, own: impl Fn(Bytes) -> Bytes) -> Re
         FORWARD => {
             let id = number(&mut bytes)?;
             let deadline_in_ms = number(&mut bytes)?;
-            let command =
-                crate::operation::typed::Command::decode(bytes).map_err(|_| "a forwarded write that is none")?;
+            let command = crate::operation::Command::decode(bytes).map_err(|_| "a forwarded write that is none")?;
             Ok(Body::Forward { id, deadline_in_ms, command: command.into() })
         }
         READ => {

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::clock_report::ClockReport;
 use crate::disk_space::DiskSpaceLevel;
 use crate::error::Error;
-use crate::operation::typed::{Command, ReadOp, Reply};
+use crate::operation::{Command, ReadOp, Reply};
 use crate::raft::Message;
 use crate::storage_jobs::SnapshotMeta;
 use crate::system::Members;

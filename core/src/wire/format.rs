@@ -7,7 +7,7 @@
 //! | 3 | [`super::Body::DiskSpace`] |
 //! | 4 | [`super::Body::Scrub`], [`super::Body::Scrubbed`], [`super::Body::Differs`] |
 //! | 5 | [`super::Body::Read`], and its replies |
-//! | 6 | [`crate::system::SystemWrite::RaiseFormat`], and the writes that need it: see [`crate::operation::typed::Command::format`] |
+//! | 6 | [`crate::system::SystemWrite::RaiseFormat`], and the writes that need it: see [`crate::operation::Command::format`] |
 //! | 7 | [`crate::system::SystemWrite::CreateIdentity`] and [`crate::system::SystemWrite::RevokeIdentity`] |
 //! | 8 | members without a vote, and [`crate::system::SystemWrite::GiveVote`] |
 //! | 9 | [`crate::system::SystemWrite::Move`], and leaders that know which members have lost their state |

@@ -18,11 +18,10 @@ use super::body;
 use super::format::{FORMAT, FORMAT_WITH_FLOW_CONTROL};
 use super::fragments::{self, Assembly, Lane};
 use super::send_window::Acknowledger;
-pub use crate::released::{encode, encode_envelope};
 
 use crate::limits::FRAME_BYTES_MAX;
 use crate::machine::Portions;
-use crate::operation::typed::Command;
+use crate::operation::Command;
 use crate::types::GroupId;
 use crate::wire::envelope::{Body, Envelope};
 
@@ -59,8 +58,15 @@ pub(crate) fn begin(link: u64, sequence: u64, out: &mut Vec<u8>) -> OpenFrame {
     OpenFrame(start)
 }
 
+/// Appends a whole frame.
+pub fn encode(link: u64, sequence: u64, envelopes: &[Envelope], out: &mut Vec<u8>) {
+    let open = begin(link, sequence, out);
+    envelopes.iter().for_each(|envelope| put_envelope(envelope, out));
+    finish(open, out);
+}
+
 /// Appends an envelope as a part of a frame.
-pub(crate) fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) {
+pub fn put_envelope(envelope: &Envelope, out: &mut Vec<u8>) {
     encode_part((envelope.group, body::kind(&envelope.body)), |out| body::encode(&envelope.body, out), out);
 }
 
@@ -313,12 +319,16 @@ mod tests {
     fn a_frame_is_read_once_and_in_order() {
         let mut reader = FrameReader::default();
         let sent = vec![ack(1), ack(2)];
-        assert_eq!(reader.read(frame(1, 1, &sent)), Ok(Some(sent.clone())));
-        assert_eq!(reader.read(frame(1, 1, &sent)), Ok(None));
-        assert_eq!(reader.read(frame(1, 3, &sent)), Ok(Some(sent.clone())));
-        assert_eq!(reader.read(frame(1, 2, &sent)), Ok(None), "late");
-        assert_eq!(reader.read(frame(2, 1, &sent)), Ok(Some(sent.clone())), "a new link counts anew");
-        assert_eq!(reader.read(frame(1, 9, &sent)), Ok(None), "of an older link");
+        assert_eq!(reader.receive(frame(1, 1, &sent), &mut Vec::new()), Ok(Some(sent.clone())));
+        assert_eq!(reader.receive(frame(1, 1, &sent), &mut Vec::new()), Ok(None));
+        assert_eq!(reader.receive(frame(1, 3, &sent), &mut Vec::new()), Ok(Some(sent.clone())));
+        assert_eq!(reader.receive(frame(1, 2, &sent), &mut Vec::new()), Ok(None), "late");
+        assert_eq!(
+            reader.receive(frame(2, 1, &sent), &mut Vec::new()),
+            Ok(Some(sent.clone())),
+            "a new link counts anew"
+        );
+        assert_eq!(reader.receive(frame(1, 9, &sent), &mut Vec::new()), Ok(None), "of an older link");
     }
 
     #[test]
@@ -326,7 +336,7 @@ mod tests {
         let append = |sizes: &[usize]| {
             let entry = |&size| raft::eraftpb::Entry { data: vec![7; size].into(), ..Default::default() };
             let message = raft::eraftpb::Message { entries: sizes.iter().map(entry).collect(), ..Default::default() };
-            Envelope { group: GroupId(1), body: Body::Raft(crate::internal::forged_message(message)) }
+            Envelope { group: GroupId(1), body: Body::Raft(crate::raft::message::forged_message(message)) }
         };
         let put = |size| {
             let key = crate::name::Key::unchecked("key".into());
@@ -334,11 +344,12 @@ mod tests {
             let write =
                 crate::operation::Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false };
             let command = crate::operation::Command { bucket: crate::name::BucketName::DEFAULT, id: None, write };
-            Envelope { group: GroupId(2), body: Body::Forward { id: 1, deadline_in_ms: 1, command } }
+            Envelope { group: GroupId(2), body: Body::Forward { id: 1, deadline_in_ms: 1, command: command.into() } }
         };
         let is_kept = |sent: &[Envelope], index: usize| {
             let frame = frame(1, 1, sent);
-            let mut received = FrameReader::default().read(frame.clone()).expect("a frame").expect("a new one");
+            let mut received =
+                FrameReader::default().receive(frame.clone(), &mut Vec::new()).expect("a frame").expect("a new one");
             assert!(received == sent);
             let _message = received.swap_remove(index);
             drop(received);
@@ -358,7 +369,7 @@ mod tests {
         let bulky = Envelope { group: GroupId(1), body: Body::ForwardReply { id: 1, reply } };
         let mut reader = FrameReader::leaving_bulky(FORMAT);
         let sent = frame(1, 1, &[ack(1), bulky.clone(), bulky.clone(), ack(2)]);
-        assert_eq!(reader.read(sent.clone()), Ok(Some(vec![ack(1), ack(2)])));
+        assert_eq!(reader.receive(sent.clone(), &mut Vec::new()), Ok(Some(vec![ack(1), ack(2)])));
         assert!(sent.is_unique(), "neither reply keeps the other one in memory");
         let decoded: Vec<_> = reader.take_bulky().into_iter().map(BulkyMessage::decode).collect();
         assert_eq!(decoded, [Ok(vec![bulky.clone().into()]), Ok(vec![bulky.into()])]);
@@ -370,7 +381,7 @@ mod tests {
         let body = Body::Raft(crate::raft::Message::decode(empty_entries).expect("it is protobuf"));
         let read = |count| {
             let envelopes = vec![Envelope { group: GroupId(1), body: body.clone() }; count];
-            FrameReader::default().read(frame(1, 1, &envelopes)).map(drop)
+            FrameReader::default().receive(frame(1, 1, &envelopes), &mut Vec::new()).map(drop)
         };
         assert_eq!((read(2), read(3)), (Ok(()), Err(FrameError("too many envelopes or entries"))));
     }
@@ -381,10 +392,10 @@ mod tests {
         for bit in 0..whole.len() * 8 {
             let mut damaged = whole.to_vec();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            assert!(FrameReader::default().read(damaged.into()).is_err(), "bit {bit}");
+            assert!(FrameReader::default().receive(damaged.into(), &mut Vec::new()).is_err(), "bit {bit}");
         }
         for length in 0..whole.len() {
-            assert!(FrameReader::default().read(whole.slice(..length)).is_err());
+            assert!(FrameReader::default().receive(whole.slice(..length), &mut Vec::new()).is_err());
         }
     }
 }

@@ -12,8 +12,8 @@
 use std::collections::BTreeMap;
 
 use super::handshake::{HandshakeError, Hello, PeerStatus, RefusalDuration};
+use crate::error::LOST_DIRECTORY;
 use crate::mutation::{Mutation, is_on};
-use crate::released::LOST_DIRECTORY;
 use crate::types::{Incarnation, NodeId};
 
 /// The facts about the other end of a link that are known before the handshake.

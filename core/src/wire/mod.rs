@@ -4,7 +4,8 @@
 pub mod address_rotation;
 mod body;
 pub(crate) mod envelope;
-pub(crate) mod fence;
+mod extended_read;
+pub mod fence;
 mod flows;
 pub mod format;
 mod fragments;
@@ -15,7 +16,7 @@ mod notice;
 pub mod outbox;
 mod read;
 pub mod redial;
-pub(crate) mod route;
+pub mod route;
 mod send_window;
 
 /// The former path of [`address_rotation`].
@@ -26,4 +27,4 @@ pub mod whereabouts {
 
 pub use self::notice::Notice;
 pub(crate) use self::read::can_carry;
-pub use crate::released::{Body, Envelope};
+pub use envelope::{Body, Envelope};

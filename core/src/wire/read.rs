@@ -18,14 +18,13 @@
 
 use bytes::{BufMut, Bytes};
 
-use crate::codec::Codec;
-use crate::codec::{Cursor, DecodeError, known_flags};
+use super::extended_read::ExtendedRead;
+use crate::codec::{Codec, Cursor, DecodeError, known_flags};
 use crate::limits::GET_MANY_KEYS_MAX;
 use crate::machine::{put_key, take_bucket, take_key};
 use crate::name::{Key, KeyRange};
-use crate::operation::ExtendedRead;
+use crate::operation::ReadOp;
 use crate::operation::keyspace::KeyspaceRead;
-use crate::operation::typed::ReadOp;
 use crate::types::ViewId;
 
 const GET: u8 = 0;
@@ -194,7 +193,7 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
         EXTENDED => match (take_bucket(&mut input)?, ExtendedRead::take(&mut input, 0)?) {
             (_, ExtendedRead::Changes { .. }) => return Err(STAYS),
             (_, ExtendedRead::Keyspace(read)) if stays(&read) => return Err(STAYS),
-            (bucket, read) => read.typed(bucket),
+            (bucket, read) => read.of(bucket),
         },
         MEMBERS => ReadOp::Members,
         _ => return Err(DecodeError("unknown kind of read")),

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::{Command, ReadOp, Write};
 use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Lease, Outcome};
-use drey_core::operation::{HistoryInfo, Moment, ReadMode, Transaction, TransactionOp, WriteId};
+use drey_core::operation::{
+    Command, HistoryInfo, Moment, ReadMode, ReadOp, Transaction, TransactionOp, Write, WriteId,
+};
 use drey_core::placement::group_of;
 
 use super::Cluster;

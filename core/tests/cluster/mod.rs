@@ -228,7 +228,7 @@ impl Cluster {
         let node = self.node(id);
         let deadline_ms = node.now.mono_ms + deadline_ms;
         let shard = node.shard_of(bucket_group);
-        let taken = node.inbox(shard).request(RequestId(request), Request { deadline_ms, operation });
+        let taken = node.inbox(shard).add_request(RequestId(request), Request { deadline_ms, operation });
         if let Err(error) = taken {
             self.trace.answer(id, RequestId(request), &Err(error));
         }

@@ -54,7 +54,7 @@ impl Network {
         // Several large messages would not fit into one frame.
         let is_large = |envelope: &Envelope| {
             let mut bytes = Vec::new();
-            frame::encode_envelope(envelope, &mut bytes);
+            frame::put_envelope(envelope, &mut bytes);
             bytes.len() > 100_000
         };
         envelopes.split_inclusive(is_large).for_each(|envelopes| self.push(pair, shard, envelopes, None));

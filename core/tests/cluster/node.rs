@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
+use drey_core::copies::{ChunkStart, CopyStatus, CopyWarning, SpoolBlock, SpoolDone, SpoolJob};
 use drey_core::executor::{FinishedRound, Round};
-use drey_core::internal::ChunkStart;
-use drey_core::internal::{self, CopyStatus, CopyWarning, SpoolBlock, SpoolDone, SpoolJob};
 use drey_core::log::{SegmentId, rewrite};
 use drey_core::machine::Machine;
 use drey_core::name::{BucketName, KeyRange};
@@ -224,7 +223,7 @@ impl Node {
             let (mut shard, worker) = start_shard(self.config(number), seed, self.now, &found, self.store.clone())
                 .map_err(|error| error.to_string())?;
             shard.limit_backlog(
-                drey_core::internal::Budget::of_one(self.settings.backlog_bytes_max),
+                drey_core::budget::Budget::of_one(self.settings.backlog_bytes_max),
                 self.settings.backlog_bytes_max,
             );
             if self.settings.has_spool {
@@ -302,7 +301,7 @@ impl Node {
         let status = |(number, executor): (usize, &mut Executor)| {
             let request = Request { deadline_ms: u64::MAX, operation: Operation::Status };
             let mut out = Vec::new();
-            executor.shard.step(now, Input::Request(RequestId(0), request), &mut out);
+            executor.shard.receive(now, Input::Request(RequestId(0), request), &mut out);
             match out.pop() {
                 Some(Output::Reply(_, Ok(Reply::Status(status)))) => (number as u32, status),
                 other => panic!("not a status: {other:?}"),
@@ -329,7 +328,7 @@ impl Node {
     /// Passes an input to all shards.
     pub(crate) fn tell(&mut self, input: &Input) {
         for executor in self.running.iter_mut().flat_map(|running| &mut running.shards) {
-            executor.inbox.push(input.clone());
+            executor.inbox.add(input.clone());
         }
     }
 
@@ -344,10 +343,10 @@ impl Node {
         let shards = self.shards;
         let Some(running) = &mut self.running else { return false };
         let reader = running.readers.entry((from, frame.shard)).or_default();
-        let read = reader.read(frame.bytes).expect("frames arrive as they were sent");
+        let read = reader.receive(frame.bytes, &mut Vec::new()).expect("frames arrive as they were sent");
         for envelope in read.iter().flatten() {
             let shard = shard_of(envelope.group, shards).0 as usize;
-            running.shards[shard].inbox.push(Input::Message(NodeId(from), envelope.clone()));
+            running.shards[shard].inbox.add(Input::Message(NodeId(from), envelope.clone()));
         }
         if let Some(message) = frame.notice
             && read.is_some()
@@ -367,14 +366,14 @@ impl Node {
                 Done::Prepared { shard, segment } => (shard, Input::SegmentReady(segment)),
                 Done::Failed { shard, ticket } => (shard, Input::LogFailed(ticket, "input/output error".into())),
             };
-            running.shards[shard as usize].inbox.push(input);
+            running.shards[shard as usize].inbox.add(input);
         }
         for executor in &mut running.shards {
             while !self.store_held
                 && let Some(job) = executor.jobs.pop_front()
             {
                 // The released result lacks the work of long writes.
-                executor.inbox.add(internal::Input::Storage(executor.worker.perform(job.into())));
+                executor.inbox.add(Input::Storage(executor.worker.perform(job.into())));
             }
             if !self.rounds_held {
                 executor.finished_rounds.drain(..).for_each(|round| executor.inbox.round_finished(round));
@@ -458,7 +457,7 @@ impl Node {
         let shard = self.shard_of(command.group(self.settings.groups));
         let deadline_ms = self.now.mono_ms + 1_000;
         let request = Request { deadline_ms, operation: Operation::Write(command) };
-        self.inbox(shard).request(id, request).expect("there is room");
+        self.inbox(shard).add_request(id, request).expect("there is room");
     }
 
     /// Returns what a group's clock shows and when a key is due, according to the store.

@@ -3,11 +3,10 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use drey_core::collection::internal::{Answer, ProgramBuilder, Returned, Verb};
+use drey_core::collection::operation::{Answer, ProgramBuilder, Returned, Verb};
 use drey_core::collection::{Collection, Failure, Kind};
-use drey_core::executor::internal::run_operations;
 use drey_core::executor::overlay::Unread;
-use drey_core::executor::{Interpreter, Outcome, Overlay, Task, ViewPages, Waiter};
+use drey_core::executor::{Interpreter, Outcome, Overlay, Task, ViewPages, Waiter, run_operations};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::Owner;
 
@@ -114,14 +113,14 @@ fn run_step(step: &str, view: &mut Overlay) -> Result<String, Stop> {
 }
 
 fn add(view: &mut Overlay, key: &Key, amount: u64) -> Result<String, Stop> {
-    let sum = view.get(key)?.map_or(0, |entry| stored_number(&entry.value)) + amount;
+    let sum = view.entry(key)?.map_or(0, |entry| stored_number(&entry.value)) + amount;
     view.put(key, sum.to_string().into(), None);
     Ok(format!("sum {sum}"))
 }
 
 fn count(view: &mut Overlay, range: &KeyRange, key: &Key) -> Result<String, Stop> {
     const KEYS_MAX: usize = 1000;
-    let count = view.scan(range, KEYS_MAX, true)?.len();
+    let count = view.entries(range, KEYS_MAX, true)?.len();
     view.put(key, count.to_string().into(), None);
     Ok(format!("count {count}"))
 }

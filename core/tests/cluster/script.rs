@@ -2,12 +2,12 @@
 
 use bytes::Bytes;
 use drey_core::config::LiveSettings;
-use drey_core::internal::forged_message;
 use drey_core::log::SegmentId;
 use drey_core::machine::keys::Generation;
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{ChangesRead, Command, Operation, ReadMode, ReadOp, Write};
 use drey_core::placement::{SYSTEM_GROUP, group_of};
+use drey_core::raft::message::forged_message;
 use drey_core::store::{Read, Store, WriteSet};
 use drey_core::wire::{Body, Envelope};
 use drey_core::{DiskSpace, GroupId, Input, NodeId, Version};
@@ -302,9 +302,9 @@ fn read(cluster: &mut Cluster, words: &Words) {
     let bucket = words.bucket(2);
     let group = group_of(&bucket, cluster.settings.groups);
     let op = match words.at(0) {
-        "get" => ReadOp::Get { bucket, key: key(words.at(3)) },
+        "get" => ReadOp::get(bucket, key(words.at(3))),
         "scan" => ReadOp::Scan { bucket, range: KeyRange::default(), limit: 0, reverse: false, keys_only: false },
-        "watch" => ReadOp::Changes(Box::new(ChangesRead {
+        "watch" => ReadOp::changes(Box::new(ChangesRead {
             bucket,
             range: words.option("range").map(super::writes::range).unwrap_or_default(),
             from,
@@ -411,6 +411,6 @@ fn inject(cluster: &mut Cluster, words: &Words) {
     let group = GroupId(1);
     let node = cluster.node(to);
     let shard = node.shard_of(group);
-    node.inbox(shard).push(Input::Message(NodeId(from), Envelope { group, body: Body::Raft(message) }));
+    node.inbox(shard).add(Input::Message(NodeId(from), Envelope { group, body: Body::Raft(message) }));
     cluster.turn(to, false);
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use drey_core::internal;
 use drey_core::operation::{BucketInfo, Change, ChangeKind, Entry, OpResult, Reply};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::wire::{Body, Envelope};
@@ -185,11 +184,6 @@ pub(crate) fn time(ms: u64) -> String {
 
 /// Describes a reply in a few words.
 fn answer(reply: &Result<Reply, Error>) -> String {
-    if let Ok(reply) = reply
-        && let Some(text) = later_answer(reply.clone().into())
-    {
-        return text;
-    }
     match reply {
         Err(Error::NoLeader) => "no_leader".into(),
         Err(Error::OutcomeUnknown) => "outcome_unknown".into(),
@@ -255,25 +249,16 @@ fn answer(reply: &Result<Reply, Error>) -> String {
         Ok(Reply::ChangesForgotten { first }) => format!("changes before version {first} are forgotten"),
         Ok(Reply::ChangesAwaited { next }) => format!("no change before version {next}"),
         Ok(Reply::TooLarge { bytes, .. }) => format!("{bytes} bytes, too many"),
-    }
-}
-
-/// Describes a reply for which the released [`Reply`] has no variant.
-fn later_answer(reply: internal::Reply) -> Option<String> {
-    Some(match reply {
-        internal::Reply::Task(reply) => super::programs::describe(&reply),
-        internal::Reply::EntriesAt { version, entries } => {
-            let entries = entries.into_iter().map(|entry| entry.map(Entry::from)).collect();
-            format!("at version {version}: {}", answer(&Ok(Reply::Entries(entries))))
+        Ok(Reply::Task(reply)) => super::programs::describe(reply),
+        Ok(Reply::EntriesAt { version, entries }) => {
+            format!("at version {version}: {}", answer(&Ok(Reply::Entries(entries.clone()))))
         }
-        internal::Reply::Histories(histories) => {
+        Ok(Reply::Histories(histories)) => {
             histories.iter().map(|history| history_text(history.as_ref())).collect::<Vec<_>>().join(", ")
         }
-        internal::Reply::Keyspace { header, outcome } => {
-            format!("{}, version {}", outcome_text(&outcome), header.version)
-        }
-        _ => return None,
-    })
+        Ok(Reply::Keyspace { header, outcome }) => format!("{}, version {}", outcome_text(outcome), header.version),
+        Ok(reply) => format!("{reply:?}"),
+    }
 }
 
 fn change(change: &Change) -> String {

@@ -3,8 +3,6 @@
 //! A panic of the node aborts the process, and a connection that does not end causes a panic. The
 //! fuzzer reports both.
 
-#![allow(deprecated, reason = "the inputs use the released operations")]
-
 use std::io::{ErrorKind, Read, Write as _};
 use std::net::TcpStream;
 use std::rc::Rc;
@@ -22,7 +20,7 @@ use drey_io::{
     block_on,
 };
 use drey_server::listen;
-use drey_server::service::{Backend, Budgets, Caller, Settings, Shards};
+use drey_service::{Backend, Budgets, Caller, Settings, Shards};
 
 /// How long a node may take to start, or to answer an input.
 const PATIENCE: Duration = Duration::from_secs(20);

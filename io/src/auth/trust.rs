@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::system::Members;
 use drey_tls::{Certificates, Credentials, Holder, Keyring, TlsError};
 use futures_rustls::rustls::{CommonState, ServerConfig};

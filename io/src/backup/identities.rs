@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use drey_core::Error;
 use drey_core::archive::is_unfinished;
-use drey_core::internal::access::{AccessChange, Record, User};
-use drey_core::internal::sorted::{IndirectSort, SortedSet};
-use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
+use drey_core::operation::{Command, Operation, Write};
+use drey_core::sorted::{IndirectSort, SortedSet};
+use drey_core::system::access::{AccessChange, Record, User};
 use drey_core::system::{Identities, Members, SystemWrite};
 use drey_core::wire::format::FORMAT_WITH_LOGOUTS;
 

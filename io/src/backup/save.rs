@@ -5,11 +5,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::archive::{Source, Writer, is_unfinished};
-use drey_core::internal::sorted::SortedSet;
 use drey_core::limits::VIEW_IDLE_MS_MAX;
 use drey_core::name::BucketName;
-use drey_core::operation::BucketInfo;
-use drey_core::operation::ReadMode;
+use drey_core::operation::{BucketInfo, ReadMode};
+use drey_core::sorted::SortedSet;
 use futures_lite::future::block_on;
 
 use super::{spawn, stopped};

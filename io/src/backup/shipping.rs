@@ -7,11 +7,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::Bytes;
-use drey_core::internal::shipping::{Base, Message, Position, Progress, Published, Segment, Tail, Wanted};
-use drey_core::internal::{Command, Operation, ReadOp, Write};
 use drey_core::name::BucketName;
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Write};
 use drey_core::placement::{all_groups, shard_of};
+use drey_core::shipping::{Base, Message, Position, Progress, Published, Segment, Tail, Wanted};
 use drey_core::system::BackupChange;
 use drey_core::{Error, GroupId, LogIndex, Shard, ShardId, Term};
 use futures_lite::future::block_on;
@@ -141,7 +140,7 @@ impl NodeHandle {
 
     pub fn change_backup(&self, change: BackupChange) -> Result<(), Error> {
         let command = Command { bucket: BucketName::DEFAULT, id: None, write: Write::ChangeBackup(Box::new(change)) };
-        block_on(self.request(Operation::Write(command), CONFIRM_TIMEOUT_MS)).map(drop)
+        block_on(self.call(Operation::Write(command), CONFIRM_TIMEOUT_MS)).map(drop)
     }
 
     /// Lets the logs keep the entries that were not shipped to a place. Returns the groups that this node leads.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use drey_core::Error;
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 use futures_lite::future::block_on;
 use tempfile::NamedTempFile;
 use time::OffsetDateTime;

@@ -7,11 +7,10 @@ use std::task::Poll;
 
 use bytes::Bytes;
 use drey_core::archive::is_unfinished;
-use drey_core::internal::sorted::IndirectSort;
-use drey_core::internal::{Command, Operation, Write};
 use drey_core::limits::BUCKET_NAME_BYTES_MAX;
 use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, ReadMode, WriteId};
+use drey_core::operation::{BucketInfo, Command, Operation, ReadMode, Write, WriteId};
+use drey_core::sorted::IndirectSort;
 use drey_core::{Error, GroupId, Version};
 
 use super::Ask;

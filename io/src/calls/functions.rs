@@ -1,9 +1,8 @@
 //! Calls on the functions of a bucket, which are one value. Nothing here is promised to other programs.
 
 use bytes::Bytes;
-use drey_core::internal::Entry;
 use drey_core::name::BucketName;
-use drey_core::operation::{ReadMode, WriteId};
+use drey_core::operation::{Entry, ReadMode, WriteId};
 use drey_core::{Error, Version};
 
 use super::Ask;

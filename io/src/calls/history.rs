@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use drey_core::internal::{Command, Entry, Operation, Write};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{BucketInfo, HistoryInfo, KeyHistory, Moment, ReadMode, WriteId};
+use drey_core::operation::{
+    BucketInfo, Command, Entry, HistoryInfo, KeyHistory, Moment, Operation, ReadMode, Write, WriteId,
+};
 use drey_core::{Error, GroupId, Version};
-
-pub use crate::released::get_at;
 
 use super::Ask;
 use super::buckets::join_all;

@@ -3,9 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
-use drey_core::internal::Operation;
 use drey_core::limits::NODE_NAME_BYTES_MAX;
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Operation, ReadMode};
 use drey_core::placement::all_groups;
 use drey_core::printable::printable;
 use drey_core::system::{Members, SystemWrite};

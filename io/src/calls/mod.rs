@@ -21,11 +21,8 @@ pub mod requests;
 pub mod states;
 pub mod watch;
 
-pub use crate::released::unexpected;
-
 use drey_core::Error;
-use drey_core::internal::{Operation, Reply};
-use drey_core::operation as released;
+use drey_core::operation::{Operation, Reply};
 
 use crate::node::handle::NodeHandle;
 use crate::status::NodeStatus;
@@ -36,14 +33,7 @@ pub trait Ask {
     fn groups(&self) -> u32;
 
     /// Sends an operation to the shard that owns its group, and returns the reply.
-    #[allow(deprecated, reason = "it is released")]
-    fn ask(&self, operation: released::Operation) -> impl Future<Output = Result<released::Reply, Error>>;
-
-    /// Like [`Ask::ask`], with the engine's types.
-    #[doc(hidden)]
-    fn request(&self, operation: Operation) -> impl Future<Output = Result<Reply, Error>> {
-        async { self.ask(operation.into()).await.map(Reply::from) }
-    }
+    fn request(&self, operation: Operation) -> impl Future<Output = Result<Reply, Error>>;
 
     /// Returns the node's view of itself and its cluster. Never waits for another node.
     fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>>;
@@ -56,11 +46,6 @@ pub trait Ask {
 impl Ask for NodeHandle {
     fn groups(&self) -> u32 {
         NodeHandle::groups(self)
-    }
-
-    #[allow(deprecated, reason = "it is released")]
-    async fn ask(&self, operation: released::Operation) -> Result<released::Reply, Error> {
-        self.perform(operation.into()).await.map(Into::into)
     }
 
     fn request(&self, operation: Operation) -> impl Future<Output = Result<Reply, Error>> {

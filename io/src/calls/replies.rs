@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drey_core::internal::locks::LockSession;
-use drey_core::internal::{BucketState, Entry, Page, Reply};
+use drey_core::operation::bucket_state::BucketState;
+use drey_core::operation::keyspace::locks::LockSession;
 use drey_core::operation::keyspace::{Found, Header, ImportState, Lease, Outcome};
-use drey_core::operation::{Branch, BucketInfo, HistoryInfo, KeyHistory, OpResult, ShardStatus};
+use drey_core::operation::{Branch, BucketInfo, Entry, HistoryInfo, KeyHistory, OpResult, Page, Reply, ShardStatus};
 use drey_core::system::Members;
 use drey_core::{Error, NodeId, Version};
 

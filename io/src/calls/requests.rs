@@ -4,10 +4,13 @@
 //! same name, and [`Request::send`] returns the one kind of reply that this operation gets.
 
 use bytes::Bytes;
-use drey_core::internal::{BucketState, Command, Entry, Operation, Page, ReadOp, Reply, Write};
 use drey_core::name::{BucketName, Key, KeyRange};
+use drey_core::operation::bucket_state::BucketState;
 use drey_core::operation::keyspace::{Found, Header, KeyspaceRead, Query};
-use drey_core::operation::{self, BatchOp, Branch, BucketInfo, Condition, HistoryInfo, Moment, ReadMode, WriteId};
+use drey_core::operation::{
+    self, BatchOp, Branch, BucketInfo, Command, Condition, Entry, HistoryInfo, Moment, Operation, Page, ReadMode,
+    ReadOp, Reply, Write, WriteId,
+};
 use drey_core::placement::{SYSTEM_GROUP, group_of};
 use drey_core::system::SystemWrite;
 use drey_core::{Error, Version};

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use drey_core::internal::{BucketState, Operation};
 use drey_core::name::BucketName;
-use drey_core::operation::ReadMode;
+use drey_core::operation::bucket_state::BucketState;
+use drey_core::operation::{Operation, ReadMode};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId};
 

@@ -5,9 +5,8 @@
 
 use std::time::Duration;
 
-use drey_core::internal::{Change, ChangeKind, Changes, Operation, ReadOp, Reply};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{ChangesRead, ReadMode};
+use drey_core::operation::{Change, ChangeKind, Changes, ChangesRead, Operation, ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version};
 

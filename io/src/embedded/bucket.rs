@@ -4,9 +4,8 @@ use std::ops::RangeBounds;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_core::internal::{Command, Entry, Operation, ReadOp, Write};
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{Branch, Condition, ReadMode, Transaction};
+use drey_core::operation::{Branch, Command, Condition, Entry, Operation, ReadMode, ReadOp, Transaction, Write};
 use drey_core::{Error, Version};
 
 use super::range::key_range;

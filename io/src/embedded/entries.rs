@@ -6,9 +6,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::vec;
 
-use drey_core::internal::{Entry, Operation, Page, ReadOp};
 use drey_core::name::BucketName;
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Entry, Operation, Page, ReadMode, ReadOp};
 use drey_core::placement::{group_of, shard_of};
 use drey_core::{Error, GroupId, Version, ViewId};
 use futures_lite::Stream;

@@ -71,7 +71,8 @@ impl Bucket {
         keys: impl IntoIterator<Item = K>,
         at: impl Into<Moment>,
     ) -> Result<Vec<Option<Entry>>, Error> {
-        let found = history::get_at(&self.node, ReadMode::Linearizable, self.name.clone()?, all_keys(keys)?, at.into());
+        let found =
+            history::entries_at(&self.node, ReadMode::Linearizable, self.name.clone()?, all_keys(keys)?, at.into());
         found.await.map(|(_, entries)| entries)
     }
 

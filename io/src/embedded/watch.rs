@@ -7,8 +7,8 @@ use std::task::{Context, Poll, ready};
 use std::vec;
 
 use bytes::Bytes;
-use drey_core::internal::{Change, Reply};
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::{Change, Reply};
 use drey_core::{Error, Version};
 use futures_lite::Stream;
 
@@ -94,7 +94,7 @@ impl WatchStream {
         let Watch { watch, error } = watch;
         error.map_or(Ok(()), Err)?;
         let mut watcher = Watcher::new(bucket, watch, node.groups());
-        let reply = node.request(watcher.next_read()?, whole_ms(node.timeout())).await?;
+        let reply = node.call(watcher.next_read()?, whole_ms(node.timeout())).await?;
         let first = watcher.take_reply(reply)?;
         let (changes, next) = (first.changes.into_iter(), first.next);
         Ok(WatchStream { node, watcher, changes, next, reading: None, end: None })
@@ -126,7 +126,7 @@ impl WatchStream {
             }
             let reading = self.reading.get_or_insert_with(|| {
                 let (node, operation) = (self.node.clone(), self.watcher.next_read());
-                Box::pin(async move { node.request(operation?, whole_ms(WAIT)).await })
+                Box::pin(async move { node.call(operation?, whole_ms(WAIT)).await })
             });
             let reply = ready!(reading.as_mut().poll(context));
             self.reading = None;

@@ -7,7 +7,7 @@
 use std::time::Instant;
 
 use drey_core::Error;
-use drey_core::internal::{Command, Operation, Reply, Write};
+use drey_core::operation::{Command, Operation, Reply, Write};
 
 use crate::calls::requests::{FromReply, SessionReply};
 use crate::config::whole_ms;
@@ -26,7 +26,7 @@ impl NodeHandle {
                 // Boxed, so that the futures of other operations stay small.
                 Box::pin(self.write_once(command)).await
             }
-            operation => self.request(operation, whole_ms(self.timeout())).await,
+            operation => self.call(operation, whole_ms(self.timeout())).await,
         }
     }
 
@@ -66,7 +66,7 @@ impl NodeHandle {
             *id = self.begin(&command, until).await?;
         }
         let id = id.as_ref().map(SessionWrite::id);
-        self.request(Operation::Write(Command { id, ..command }), left_ms(until)).await
+        self.call(Operation::Write(Command { id, ..command }), left_ms(until)).await
     }
 
     /// Gives the write an id in the session of its group, which is opened if necessary. Returns
@@ -80,7 +80,7 @@ impl NodeHandle {
                 NextStep::Wait(opened) => drop(opened.await),
                 NextStep::Open(opening) => {
                     let open = Command { bucket: command.bucket.clone(), id: None, write: Write::OpenSession };
-                    match self.request(Operation::Write(open), left_ms(until)).await {
+                    match self.call(Operation::Write(open), left_ms(until)).await {
                         Ok(reply) => opening.opened(SessionReply::from_reply(reply)?.session),
                         // The write itself was not sent.
                         Err(Error::OutcomeUnknown) => return Err(Error::NoLeader),

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use drey_core::NodeId;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::system::{Members, Vote};
 
 /// A round trip within a data center is much shorter than this.

@@ -13,12 +13,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::executor::internal::run_operations;
-use drey_core::executor::{Interpreter, Outcome, Overlay, Task, Waiter};
-use drey_core::internal::Reply;
+use drey_core::executor::{Interpreter, Outcome, Overlay, Task, Waiter, run_operations};
 use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::name::BucketName;
-use drey_core::operation::Owner;
+use drey_core::operation::{Owner, Reply};
 use drey_core::placement::{group_of, shard_of};
 use drey_core::{Error, ShardId};
 

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::Task;
-use drey_core::internal::{ReadPoint, Verdict};
 use drey_core::placement::group_of;
+use drey_core::storage_jobs::read_batches::{ReadPoint, Verdict};
 use futures_lite::FutureExt;
 
 use super::TimedInterpreter;

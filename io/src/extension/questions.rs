@@ -6,8 +6,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use drey_core::NodeId;
-use drey_core::internal::small_limits::TASK_BYTES_MAX;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::small_limits::TASK_BYTES_MAX;
+use drey_core::sorted::SortedMap;
 use drey_core::wire::Notice;
 
 use super::distances::Distances;

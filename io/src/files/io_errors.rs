@@ -53,6 +53,23 @@ struct PathError {
     source: io::Error,
 }
 
+/// Returns what the operator can do if the text of an error names an error of the system that is no damage. The
+/// released errors of a store have only a text. fjall writes its causes in Rust's form for debugging.
+pub fn remedy_in(text: &str) -> Option<&'static str> {
+    remedy(&system_error_in(text)?)
+}
+
+/// Returns whether the text of an error says that a disk was full.
+pub fn names_full_disk(text: &str) -> bool {
+    system_error_in(text).is_some_and(|error| is_disk_full(&error))
+}
+
+fn system_error_in(text: &str) -> Option<io::Error> {
+    let (_, rest) = text.split_once("(os error ").or_else(|| text.split_once("Os { code: "))?;
+    let number = rest.split(|character: char| !character.is_ascii_digit()).next()?.parse().ok()?;
+    Some(io::Error::from_raw_os_error(number))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -26,7 +26,7 @@ use std::{
     time::Duration,
 };
 
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 
 use super::{io_errors, private_files};
 use crate::runtime::{self, AlignedBuffer, AlignedFile, BLOCK};

@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use drey_core::NodeId;
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::log::{LogScan, RecoveredLog, SegmentId};
+use drey_core::sorted::IndirectSort;
 
 use super::identity::Identity;
 use crate::error::StartError;

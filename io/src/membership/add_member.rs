@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use drey_core::internal::{Command, Operation, ReadOp};
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Command, Operation, ReadMode, ReadOp};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::system::{Members, SystemWrite, check_address, check_name};
 use drey_core::{Error, Incarnation, NodeId};

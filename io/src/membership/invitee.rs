@@ -12,9 +12,8 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::Duration;
 
-use drey_core::internal::{Operation, ReadOp, Reply};
 use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, ReadMode, ShardStatus};
+use drey_core::operation::{BucketInfo, Operation, ReadMode, ReadOp, Reply, ShardStatus};
 use drey_core::placement::all_groups;
 use drey_core::{Error, NodeId, ShardId};
 use serde::{Deserialize, Serialize};

@@ -130,7 +130,7 @@ impl Repair {
     /// Returns whether the repair was begun by an older version that could not read the cluster's
     /// data format. If that version ran on all nodes, each would wait for the others forever.
     fn is_mistaken(&self) -> bool {
-        !self.cleared && crate::released::is_of_later_format(&self.reason)
+        !self.cleared && self.reason.contains("unknown format of the members")
     }
 
     /// Begins a repair: from now on, the node of this directory gives up its membership.

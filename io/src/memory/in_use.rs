@@ -3,7 +3,8 @@
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 
-use drey_core::internal::{IndexMemory, StoreMemory};
+use drey_core::disk_space::IndexMemory;
+use drey_core::store::outline::StoreMemory;
 
 use crate::NodeHandle;
 

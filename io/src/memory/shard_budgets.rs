@@ -1,6 +1,6 @@
 //! The parts of the memory budget that the shards of a node share.
 
-use drey_core::internal::Budget;
+use drey_core::budget::Budget;
 
 use super::{MemoryPlan, to_usize};
 use crate::config::Config;

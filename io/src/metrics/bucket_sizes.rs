@@ -6,9 +6,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use drey_core::internal::sorted::IndirectSort;
-use drey_core::internal::{ReadOp, Reply};
-use drey_core::operation::BucketInfo;
+use drey_core::operation::{BucketInfo, ReadOp, Reply};
+use drey_core::sorted::IndirectSort;
 use drey_core::{Error, GroupId};
 
 /// The maximum number of buckets in a result.

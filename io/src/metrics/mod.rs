@@ -19,7 +19,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::{Event, GroupId, NodeId, ReadRound};
 
 pub(crate) use bucket_sizes::BucketSizes;
@@ -27,7 +27,6 @@ pub use histogram::{Counter, Durations, Histogram};
 pub(crate) use requests::Totals;
 pub use requests::{RequestCount, Requests, Started, TASK_LABEL, label_of};
 
-pub use crate::released::name_of;
 pub(crate) use round_trips::RoundTrips;
 pub use usage::cpu_times;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drey_core::NodeId;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use super::Counter;
 

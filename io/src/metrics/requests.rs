@@ -3,8 +3,7 @@
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
-use drey_core::internal::WRITE_NAMES;
-use drey_core::internal::{Operation, ReadOp};
+use drey_core::operation::{Operation, ReadOp, WRITE_NAMES};
 
 use super::{Counter, Durations, Histogram, Protocol};
 

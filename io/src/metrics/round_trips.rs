@@ -9,9 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drey_core::NodeId;
-use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{Body, Envelope, mark_heartbeat, take_heartbeat_mark};
 use drey_core::raft::MessageKind;
+use drey_core::raft::marks::{mark_heartbeat, take_heartbeat_mark};
+use drey_core::sorted::SortedMap;
+use drey_core::wire::{Body, Envelope};
 
 use super::{ExecutorMetrics, Histogram};
 

@@ -21,8 +21,8 @@ use std::{
     time::{Duration, Instant},
 };
 
-use drey_core::internal::sorted::SortedMap;
 use drey_core::operation::LimitStatus;
+use drey_core::sorted::SortedMap;
 use socket2::SockRef;
 
 use super::placement::Placement;

@@ -5,8 +5,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::limits;
+use drey_core::sorted::IndirectSort;
 use drey_core::system::check_name;
 
 use crate::config::Config;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drey_core::internal::{Operation, Reply};
+use drey_core::operation::{Operation, Reply};
 use drey_core::placement::shard_of;
 use drey_core::{Error, ShardId};
 use futures_lite::future::poll_once;
@@ -76,7 +76,7 @@ impl NodeHandle {
 
     /// Performs an operation on the shard of its group, within `timeout_ms`. If the group has no
     /// quorum, the error names the missing members ([`Error::Explained`]).
-    pub(crate) async fn request(&self, operation: Operation, timeout_ms: u64) -> Result<Reply, Error> {
+    pub async fn call(&self, operation: Operation, timeout_ms: u64) -> Result<Reply, Error> {
         let group = operation
             .group(self.groups())
             .ok_or_else(|| Error::invalid("ask for the status with NodeHandle::status"))?;

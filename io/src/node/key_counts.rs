@@ -6,11 +6,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{Operation, Page, ReadOp};
 use drey_core::name::BucketName;
-use drey_core::operation::{BucketInfo, ReadMode};
+use drey_core::operation::{BucketInfo, Operation, Page, ReadMode, ReadOp};
 use drey_core::placement::group_of;
+use drey_core::sorted::SortedMap;
 use drey_core::{Error, Version};
 use futures_lite::future;
 

@@ -3,8 +3,7 @@
 
 use std::sync::{Arc, PoisonError};
 
-use drey_core::internal::{Operation, Reply};
-use drey_core::operation::GroupStatus;
+use drey_core::operation::{GroupStatus, Operation, Reply};
 use drey_core::system::{Member, Members};
 use drey_core::{Error, GroupId, NodeId};
 

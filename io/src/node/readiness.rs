@@ -4,8 +4,9 @@ use std::sync::atomic::{AtomicU8, AtomicU64, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drey_core::GroupId;
-use drey_core::internal::sorted::IndirectSort;
-use drey_core::internal::{NodeReadiness, ReplicaReadiness};
+use drey_core::readiness::NodeReadiness;
+use drey_core::replica::readiness::ReplicaReadiness;
+use drey_core::sorted::IndirectSort;
 
 /// What a node can serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -115,7 +116,7 @@ impl ShardReadiness {
 
 #[cfg(test)]
 mod tests {
-    use drey_core::internal::ReplicaReport;
+    use drey_core::replica::report::ReplicaReport;
 
     use super::*;
 

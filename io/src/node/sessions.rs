@@ -6,9 +6,9 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use drey_core::GroupId;
-use drey_core::internal::sorted::SortedSet;
 use drey_core::limits::SESSION_REPLIES_MAX;
 use drey_core::operation::WriteId;
+use drey_core::sorted::SortedSet;
 
 use crate::threads::mailbox::{Reply, ReplySender, reply};
 

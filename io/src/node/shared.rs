@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::handshake::{HandshakeError, Hello, Refusal, RefusalDuration};
 use drey_core::wire::known_peers::{KnownPeers, Origin};
@@ -70,7 +70,7 @@ pub(crate) struct Shared {
     /// Whether a request of a client was accepted since this start.
     pub has_served: AtomicBool,
     /// The last measurement of the store's indexes, and the level that the shards derive from it.
-    pub indexes: Mutex<(drey_core::internal::IndexMemory, drey_core::DiskSpaceLevel)>,
+    pub indexes: Mutex<(drey_core::disk_space::IndexMemory, drey_core::DiskSpaceLevel)>,
     /// The part of the memory budget for the indexes of the store.
     pub index_bytes_max: u64,
     /// The programs of the peers, as of their latest links.

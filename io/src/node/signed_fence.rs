@@ -3,11 +3,11 @@
 //! ```text
 //! member u64 | epoch u64 | signature            (little endian)
 //! ```
-//! The signature is that of the member's key, which [the former cluster has stored](drey_core::internal::fencing). It
+//! The signature is that of the member's key, which [the former cluster has stored](drey_core::system::fencing). It
 //! covers the member, the epoch, and the epoch that is fenced.
 
 use drey_core::NodeId;
-use drey_core::internal::regions::Fence;
+use drey_core::wire::fence::Fence;
 use drey_tls::internal::{MemberKey, PublicKey};
 
 use super::handle::NodeHandle;

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use drey_core::internal::ReplicaReadiness;
-use drey_core::internal::regions::{Fence, FenceVerdict};
+use drey_core::replica::readiness::ReplicaReadiness;
 use drey_core::system::Vote;
+use drey_core::wire::fence::{Fence, FenceVerdict};
 
 use super::handle::NodeHandle;
 use super::shared::{Shared, StopReason};

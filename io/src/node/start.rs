@@ -127,7 +127,7 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         admissions: Admissions::new(plan.connections, shards as usize),
         readiness: ShardReadiness::new(shards, identity.groups),
         routes: Default::default(),
-        leader_priority: drey_core::internal::LEADER_PRIORITY_DEFAULT.into(),
+        leader_priority: drey_core::raft::LEADER_PRIORITY_DEFAULT.into(),
         is_disk_slow: false.into(),
         open_files_max,
         usage: Mutex::default(),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drey_core::internal::{Command, Operation};
+use drey_core::operation::{Command, Operation};
 use drey_core::system::{Member, SystemWrite};
 use drey_core::wire::format::FORMAT_WITH_MOVES;
 

@@ -15,8 +15,8 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use drey_core::internal::sorted::SortedMap;
 use drey_core::placement::SYSTEM_GROUP;
+use drey_core::sorted::SortedMap;
 use drey_core::wire::handshake::AnnouncedId;
 use drey_core::{ClusterId, NodeId};
 use xxhash_rust::xxh3::xxh3_128;

@@ -6,15 +6,14 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use drey_core::NodeId;
-use drey_core::internal::Input;
-use drey_core::internal::route::{RELAY_AFTER_MS, Route};
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::system::Member;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::FORMAT_WITH_RELAYS;
 use drey_core::wire::handshake::{HandshakeError, Refusal, RefusalDuration};
 use drey_core::wire::redial::Redial;
+use drey_core::wire::route::{RELAY_AFTER_MS, Route};
+use drey_core::{Input, NodeId};
 use drey_tls::Credentials;
 use futures_lite::future;
 use futures_rustls::{TlsConnector, TlsStream};

@@ -3,7 +3,7 @@
 use std::sync::{Mutex, PoisonError};
 
 use drey_core::NodeId;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use crate::net::resolve::resolve;
 

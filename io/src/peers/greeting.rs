@@ -1,7 +1,7 @@
 //! Exchanges the handshakes on a link that this node has opened, and judges the answer.
 
 use drey_core::NodeId;
-use drey_core::internal::fencing::FormerMember;
+use drey_core::system::fencing::FormerMember;
 use drey_core::wire::handshake::{Demands, HandshakeError, Hello, Refusal, RefusalDuration};
 use drey_core::wire::known_peers::Origin;
 use futures_lite::AsyncWriteExt;

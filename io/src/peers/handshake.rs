@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drey_core::internal::regions::Fence;
+use drey_core::wire::fence::Fence;
 use drey_core::wire::handshake::{AnnouncedId, Demands, FIXED_BYTES, Hello};
 use futures_lite::AsyncReadExt;
 

@@ -10,10 +10,10 @@ use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use drey_core::internal::{Envelope, Input};
+use drey_core::Input;
 use drey_core::system::Member;
-use drey_core::wire::Notice;
 use drey_core::wire::outbox::{Outbox, SendError};
+use drey_core::wire::{Envelope, Notice};
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 
 use super::dial::{AcceptedLink, dial};

@@ -1,4 +1,4 @@
-//! Both sides of a [link through a third member](drey_core::internal::route).
+//! Both sides of a [link through a third member](drey_core::wire::route).
 //!
 //! The dialing node names its target in an ordinary handshake with the relay, so only a member can use a relay, and
 //! only to reach another member. The relay connects to the target, and sends one byte. Both then drop their TLS, and
@@ -7,7 +7,7 @@
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::system::Member;
 use drey_core::wire::format::FORMAT_WITH_RELAYS;
 use drey_core::{NodeId, ShardId};

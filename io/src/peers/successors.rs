@@ -6,7 +6,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use drey_core::internal::fencing::FormerMember;
+use drey_core::system::fencing::FormerMember;
 use futures_lite::future;
 
 use super::dial::{connect_to_any, exchange_handshakes, open};

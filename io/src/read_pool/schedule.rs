@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
 use drey_core::executor::Turns;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use super::ClientId;
 use crate::memory::RunningReads;

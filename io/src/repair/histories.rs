@@ -39,7 +39,7 @@ impl<'a> HistoryArchive<'a> {
             writer
         });
         write(writer.begin_bucket(&state, machine.version_of(name)));
-        salvage_history(store, machine, name, &mut |entries| write(writer.entries(now_ms, &entries)))?;
+        salvage_history(store, machine, name, &mut |entries| write(writer.page(now_ms, &entries)))?;
         write(writer.finish_bucket(&state, functions.as_deref()));
         Ok(())
     }

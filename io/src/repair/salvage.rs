@@ -7,7 +7,6 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use bytes::Bytes;
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::log::RecoveredLog;
 use drey_core::machine::Machine;
 use drey_core::name::BucketName;
@@ -15,6 +14,7 @@ use drey_core::operation::Entry;
 use drey_core::placement::all_groups;
 use drey_core::raft::Configuration;
 use drey_core::recovery::salvage::{Replayed, Salvaged, replay, salvage};
+use drey_core::sorted::IndirectSort;
 use drey_core::storage_jobs::{DivergentData, visit_divergent_data};
 use drey_core::store::{MemoryStore, Read, Store, StoreError, WriteSet};
 use drey_core::{GroupId, INITIAL_LOG_POSITION, NodeId};

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use drey_core::Shard;
-use drey_core::internal::sorted::IndirectSort;
-use drey_core::internal::{CopyStatus, SpoolJob};
+use drey_core::copies::{CopyStatus, SpoolJob};
+use drey_core::sorted::IndirectSort;
 
 use super::handle::ShardHandle;
 use super::mail::Mail;

@@ -7,8 +7,11 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
-use drey_core::internal::{Lag, ReadOp, ReplicaReadiness, ReplicaReport, Reply};
+use drey_core::operation::{ReadOp, Reply};
 use drey_core::placement::SYSTEM_GROUP;
+use drey_core::replica::lag::Lag;
+use drey_core::replica::readiness::ReplicaReadiness;
+use drey_core::replica::report::ReplicaReport;
 use drey_core::system::Members;
 use drey_core::{Error, NodeId};
 use futures_lite::FutureExt;

@@ -9,14 +9,14 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drey_core::copies::{ChunkStart, CopyWarning, SpoolJob};
 use drey_core::executor::Round;
-use drey_core::internal::ChunkStart;
-use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{Body, Command, CopyWarning, Effects, Envelope, Input, Operation, Output, SpoolJob};
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
+use drey_core::operation::{Command, Operation};
+use drey_core::sorted::SortedMap;
 use drey_core::system::Members;
-use drey_core::wire::Notice;
-use drey_core::{DiskSpace, DiskSpaceLevel, Event, GroupId, NodeId, ReadRound, Ticket};
+use drey_core::wire::{Body, Envelope, Notice};
+use drey_core::{DiskSpace, DiskSpaceLevel, Effects, Event, GroupId, Input, NodeId, Output, ReadRound, Ticket};
 
 use super::current_members::CurrentMembers;
 use super::handle::ShardHandle;

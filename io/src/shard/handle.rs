@@ -9,12 +9,11 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
 use drey_core::executor::Task;
-use drey_core::internal::{Envelope, Input, Operation, ReadOp, Reply, Request};
-use drey_core::operation::{BucketInfo, ReadMode};
+use drey_core::operation::{BucketInfo, Operation, ReadMode, ReadOp, Reply, Request};
 use drey_core::placement::{SYSTEM_GROUP, shard_of};
 use drey_core::system::Members;
-use drey_core::wire::Notice;
-use drey_core::{Error, GroupId, Inbox, NodeId, RequestId, ShardId};
+use drey_core::wire::{Envelope, Notice};
+use drey_core::{Error, GroupId, Inbox, Input, NodeId, RequestId, ShardId};
 
 use super::read_batches::LocalReads;
 use super::replies::Replies;
@@ -186,7 +185,7 @@ impl ShardHandle {
     pub async fn largest_buckets(&self, status: &NodeStatus) -> Vec<BucketInfo> {
         let led = status.groups.iter().filter(|(_, group)| group.leader == Some(status.node));
         let groups = led.map(|(_, group)| group.group).filter(|group| *group != SYSTEM_GROUP);
-        let read = |group, op, timeout_ms| self.node.request(Operation::Read(group, ReadMode::Local, op), timeout_ms);
+        let read = |group, op, timeout_ms| self.node.call(Operation::Read(group, ReadMode::Local, op), timeout_ms);
         self.node.shared.bucket_sizes.largest(groups, read).await
     }
 

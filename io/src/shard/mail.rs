@@ -3,11 +3,12 @@
 use std::sync::Arc;
 
 use drey_core::config::LiveSettings;
+use drey_core::copies::SpoolDone;
+use drey_core::disk_space::IndexMemory;
 use drey_core::executor::{FinishedRound, Task};
-use drey_core::internal::IndexMemory;
-use drey_core::internal::{Envelope, Operation, SpoolDone};
+use drey_core::operation::Operation;
 use drey_core::system::Members;
-use drey_core::wire::Notice;
+use drey_core::wire::{Envelope, Notice};
 use drey_core::{DiskSpace, NodeId, Shard};
 
 use super::replies::ReplyBatch;

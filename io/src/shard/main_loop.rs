@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use drey_core::config::Timing;
-use drey_core::internal::route::check_every_ms;
-use drey_core::internal::{Input, turn};
 use drey_core::placement::SYSTEM_GROUP;
-use drey_core::{Inbox, Shard, Tick};
+use drey_core::wire::route::check_every_ms;
+use drey_core::{Inbox, Input, Shard, Tick, turn};
 
 use super::effects::ShardEffects;
 use super::handle::ShardHandle;

@@ -8,9 +8,9 @@ use std::sync::{Arc, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-use drey_core::internal::{Operation, ReadBatches, ReadOp, Reply, Verdict};
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Operation, ReadMode, ReadOp, Reply};
 use drey_core::placement::shard_of;
+use drey_core::storage_jobs::read_batches::{ReadBatches, Verdict};
 use drey_core::{Error, GroupId};
 
 use super::handle::ShardHandle;

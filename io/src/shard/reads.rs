@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use drey_core::internal::{Detail, Input, ReadOp, StorageDone, TicketedRead};
 use drey_core::limits::REQUESTS_PENDING_MAX;
-use drey_core::storage_jobs::{FinishedRead, Reader, SlowRead};
+use drey_core::operation::ReadOp;
+use drey_core::storage_jobs::{FinishedRead, Reader, SlowRead, StorageDone, TicketedRead};
 use drey_core::store::StoreError;
-use drey_core::{Error, GroupId, RequestId};
+use drey_core::store::outline::Detail;
+use drey_core::{Error, GroupId, Input, RequestId};
 
 use super::handle::ShardHandle;
 use super::mail::Mail;

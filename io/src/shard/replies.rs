@@ -4,7 +4,7 @@
 //! pass through one shard, so that shard leaves this work to the shards of the callers.
 
 use drey_core::Error;
-use drey_core::internal::Reply;
+use drey_core::operation::Reply;
 
 use super::mail::Mail;
 use super::waiting::Caller;

@@ -6,8 +6,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use drey_core::executor::Round;
-use drey_core::executor::internal::drop_abandoned_tasks;
+use drey_core::executor::{Round, drop_abandoned_tasks};
 use drey_core::operation::Owner;
 
 const SWEEP_EVERY_MS: u64 = 250;

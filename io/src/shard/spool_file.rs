@@ -9,9 +9,9 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 use drey_core::Ticket;
-use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{SpoolBlock, SpoolDone, SpoolJob};
+use drey_core::copies::{SpoolBlock, SpoolDone, SpoolJob};
 use drey_core::log::BLOCK_BYTES;
+use drey_core::sorted::SortedMap;
 
 use crate::files::io_errors;
 

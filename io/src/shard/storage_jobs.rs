@@ -9,14 +9,15 @@ use std::mem;
 use std::sync::{Arc, Weak, mpsc};
 
 use bytes::Bytes;
+use drey_core::copies::ChunkStart;
 use drey_core::executor::Round;
-use drey_core::internal::ChunkStart;
-use drey_core::internal::shipping::Base;
-use drey_core::internal::{Input, ReadOp, StorageDone, StorageJob, StorageRequest, StorageSchedule, TicketedRead};
 use drey_core::limits::{REQUESTS_PENDING_MAX, WATCHES_WAITING_MAX};
-use drey_core::storage_jobs::{FinishedRead, Preparation};
+use drey_core::operation::ReadOp;
+use drey_core::scheduler::storage::{StorageRequest, StorageSchedule};
+use drey_core::shipping::Base;
+use drey_core::storage_jobs::{FinishedRead, Preparation, StorageDone, StorageJob, TicketedRead};
 use drey_core::store::StoreError;
-use drey_core::{GroupId, Ticket};
+use drey_core::{GroupId, Input, Ticket};
 
 use super::copies::Copies;
 use super::handle::ShardHandle;

@@ -11,11 +11,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use drey_core::GroupId;
-use drey_core::internal::Budget;
-use drey_core::internal::shipping::Base;
-use drey_core::internal::{Pause, StorageDone, StorageJob, StorageRequest, StorageSchedule};
+use drey_core::budget::Budget;
 use drey_core::recovery::lost_store::Positions;
-use drey_core::storage_jobs::StorageWorker;
+use drey_core::scheduler::storage::{StorageRequest, StorageSchedule};
+use drey_core::shipping::Base;
+use drey_core::storage_jobs::long_jobs::Pause;
+use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
 use drey_core::store::{Store, StoreError};
 
 use super::copies::Copies;

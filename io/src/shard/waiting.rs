@@ -4,7 +4,7 @@
 //! pool gives way to it. It must not give way to the other requests of its own clients, or it would
 //! slow them down while the machine is idle.
 
-use drey_core::internal::Reply;
+use drey_core::operation::Reply;
 use drey_core::{Error, RequestId, ShardId};
 use rustc_hash::FxHashMap;
 

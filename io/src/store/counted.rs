@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
-use drey_core::internal::{Outline, Pinned, StoreMemory, VisitOutline};
+use drey_core::store::outline::{Outline, Pinned, StoreMemory, VisitOutline};
 use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
 
 /// The counters of this process. Threads rarely share one, so that they do not wait for each other.

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
-use drey_core::internal::shipping::ObjectError;
+use drey_core::shipping::ObjectError;
 use tempfile::NamedTempFile;
 
 use crate::store::{OBJECT_BYTES_MAX, Store, Upload, too_large};

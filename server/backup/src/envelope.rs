@@ -11,8 +11,8 @@ use std::io::{Read, Write};
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes};
-use drey_core::internal::shipping::{ObjectError, Objects, has_user_data};
 use drey_core::printable::printable;
+use drey_core::shipping::{ObjectError, Objects, has_user_data};
 use xxhash_rust::xxh3::Xxh3Default;
 
 use crate::downloads::Downloads;

@@ -33,7 +33,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
 pub use downloads::Downloads;
-pub use drey_core::internal::shipping::{ObjectError, Span};
+pub use drey_core::shipping::{ObjectError, Span};
 pub use keys::{ENCRYPTED_START, EncryptedWriter, PrivateKeys, PublicKeys, new_key};
 pub use place::Place;
 pub use probe::Probe;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use drey_core::internal::shipping::ObjectError;
+use drey_core::shipping::ObjectError;
 
 use crate::directory::Directory;
 use crate::store::Store;

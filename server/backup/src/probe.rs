@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drey_core::internal::shipping::ObjectError;
+use drey_core::shipping::ObjectError;
 use drey_io::NodeHandle;
 
 use crate::place::Place;

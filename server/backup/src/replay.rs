@@ -4,11 +4,11 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use bytes::Bytes;
-use drey_core::internal::shipping::{
-    Located, ObjectError, Objects, Plan, Replay, ReplayError, Span, Unreachable, Until, is_base_before,
-};
 use drey_core::name::BucketName;
 use drey_core::placement::SYSTEM_GROUP;
+use drey_core::shipping::{
+    Located, ObjectError, Objects, Plan, Replay, ReplayError, Span, Unreachable, Until, is_base_before,
+};
 use drey_core::{GroupId, Version};
 use tempfile::TempDir;
 

@@ -10,10 +10,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::archive::{self, Writer, is_unfinished};
-use drey_core::internal::shipping::{ClockStep, Located, ObjectError, Progress, Unreachable, Until};
-use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::name::BucketName;
 use drey_core::placement::{SYSTEM_GROUP, all_groups, group_of};
+use drey_core::shipping::{ClockStep, Located, ObjectError, Progress, Unreachable, Until};
+use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::Identities;
 use drey_core::{GroupId, Version};
 

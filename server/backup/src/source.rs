@@ -8,11 +8,11 @@ use std::thread;
 
 use bytes::Bytes;
 use drey_core::GroupId;
-use drey_core::internal::shipping::{
+use drey_core::printable::printable;
+use drey_core::shipping::{
     Forks, GroupFolder, InFork, Inventory, Manifest, ObjectError, Objects, Span, fork_of_folder,
 };
-use drey_core::internal::sorted::IndirectSort;
-use drey_core::printable::printable;
+use drey_core::sorted::IndirectSort;
 
 use crate::downloads::Downloads;
 use crate::envelope::Envelopes;

@@ -4,7 +4,7 @@ use std::io::{Read, Write};
 use std::sync::OnceLock;
 
 use bytes::Bytes;
-use drey_core::internal::shipping::ObjectError;
+use drey_core::shipping::ObjectError;
 
 /// The largest object of a continuous backup that is read, also after its decompression. Writers make far
 /// smaller ones.

@@ -2,8 +2,8 @@
 
 use std::ops::ControlFlow;
 
-use drey_core::internal::shipping::{ObjectError, Span};
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
+use drey_core::shipping::{ObjectError, Span};
 
 use crate::source::Source;
 

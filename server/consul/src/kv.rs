@@ -1,8 +1,8 @@
 //! `/v1/kv`.
 
 use bytes::Bytes;
-use drey_core::internal::locks::Unmet;
 use drey_core::name::{Key, KeyRange};
+use drey_core::operation::keyspace::locks::Unmet;
 use drey_core::operation::{TransactionOp, TransactionResult};
 use drey_io::internal::IndexUse;
 use http::{HeaderValue, StatusCode};

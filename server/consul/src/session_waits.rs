@@ -5,7 +5,7 @@
 
 use std::time::{Duration, Instant};
 
-use drey_core::internal::locks::LockSession;
+use drey_core::operation::keyspace::locks::LockSession;
 use drey_io::internal::IndexUse;
 use drey_io::runtime;
 use drey_service::internal::consul::{ReplyHash, SessionList};

@@ -1,7 +1,7 @@
 //! `/v1/session`.
 
-use drey_core::internal::locks::{Action, Behavior, LOCK_DELAY_MS_MAX, LockSession, Locking};
 use drey_core::limits::LEASE_MS_MAX;
+use drey_core::operation::keyspace::locks::{Action, Behavior, LOCK_DELAY_MS_MAX, LockSession, Locking};
 use drey_core::operation::{ReadMode, TransactionOp};
 use drey_core::system::Permission;
 use drey_service::Backend;

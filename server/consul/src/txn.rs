@@ -5,10 +5,10 @@ use std::borrow::Cow;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::locks::{Action, Unmet};
 use drey_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use drey_core::name::KeyRange;
 use drey_core::operation::keyspace::Query;
+use drey_core::operation::keyspace::locks::{Action, Unmet};
 use drey_core::operation::{self, KeyValue, TransactionOp, TransactionResult};
 use drey_core::system::Permission;
 use drey_service::large_json;
@@ -212,12 +212,7 @@ async fn evaluate(request: &Request<'_>, ops: &[Op], is_write: bool) -> Served<R
                 list.push(OpError { op_index, what: verb.explain(arguments, entry.as_ref(), unmet) });
             }
             (TransactionResult::Guarded { entry: None, .. }, Kind::Key(Verb::GetOrEmpty)) => {
-                let entry = operation::Entry {
-                    key: arguments.key.clone(),
-                    value: Bytes::new(),
-                    version: Version(0),
-                    ttl_ms: None,
-                };
+                let entry = operation::Entry::plain(arguments.key.clone(), Bytes::new(), Version(0), None);
                 entries.push(KeyValue::new(entry, Version(0), 0, 0));
             }
             (TransactionResult::Guarded { entry, .. }, _) => entries.extend(entry),

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::locks::{Action, Guard, GuardedOp, Locking, Unmet};
 use drey_core::name::Key;
 use drey_core::operation::KeyValue;
+use drey_core::operation::keyspace::locks::{Action, Guard, GuardedOp, Locking, Unmet};
 
 use crate::go::quote;
 use crate::response::{Failure, Served};

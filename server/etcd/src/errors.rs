@@ -1,7 +1,7 @@
 //! etcd's errors. Clients match their whole texts.
 
 use drey_core::Error;
-use drey_core::internal::Reason;
+use drey_core::error::Reason;
 use drey_core::operation::keyspace::Refusal;
 use drey_service::Call;
 use drey_service::rpc::{Code, Status};

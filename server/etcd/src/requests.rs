@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use drey_core::internal::small_limits;
 use drey_core::limits::{BATCH_OPS_MAX, KEY_BOUND_BYTES_MAX, TRANSACTION_DEPTH_MAX, VALUE_BYTES_MAX};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::keyspace::{Query, SortField};
 use drey_core::operation::{Comparison, Operand, ReadMode, Relation, Transaction, TransactionOp};
-use drey_core::{Error, Version};
+use drey_core::{Error, Version, small_limits};
 use drey_etcd_api::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, SortOrder,
     SortTarget, TxnRequest,

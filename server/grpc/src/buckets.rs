@@ -4,9 +4,10 @@ use drey_client::proto::{
     Bucket, BucketImport, CreateBucketRequest, CreateBucketResponse, DescribeBucketRequest, DropBucketRequest,
     DropBucketResponse, ListBucketsRequest, ListBucketsResponse, ProtectRequest, ProtectResponse, UpdateBucketRequest,
 };
-use drey_core::internal::replication::ImportInfo;
-use drey_core::internal::{BucketState, LimitsChange, Policy};
+use drey_core::machine::settings::{LimitsChange, Policy};
 use drey_core::name::BucketName;
+use drey_core::operation::bucket_state::BucketState;
+use drey_core::operation::replication::ImportInfo;
 use drey_core::{Error, Version};
 use drey_service::buckets::{self, BucketOptions};
 use drey_service::internal::consul::ConsulKeyspace;

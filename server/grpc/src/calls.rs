@@ -7,10 +7,9 @@ use drey_client::proto::{
     ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, OpenSessionRequest, OpenSessionResponse,
     PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
 };
-use drey_core::internal::{Entry, Write, mark_default_ttls};
+use drey_core::machine::eviction::mark_default_ttls;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::Moment;
-use drey_core::operation::WriteId;
+use drey_core::operation::{Entry, Moment, Write, WriteId};
 use drey_core::printable::printable;
 use drey_core::{Error, Version, ViewId};
 use drey_io::calls::requests::{
@@ -18,12 +17,10 @@ use drey_io::calls::requests::{
 };
 use drey_service::internal::scan::{PageWithCall, Scan, scan_at, scan_elements};
 use drey_service::internal::search::Search;
-use drey_service::internal::{admissions, consul, issuers, kv, largest, records};
-use drey_service::internal::{roles, users};
+use drey_service::internal::{admissions, consul, issuers, kv, largest, records, roles, users};
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::live::activity;
-use drey_service::status;
-use drey_service::{Call, collections};
+use drey_service::{Call, collections, status};
 use futures_lite::{StreamExt, stream};
 use prost::Message;
 

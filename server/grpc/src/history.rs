@@ -1,12 +1,12 @@
 //! The calls on histories.
 
+use drey_client::proto::moment::At;
 use drey_client::proto::{
     self, CompactRequest, DescribeKeyRequest, FindVersionRequest, FindVersionResponse, History, KeyFacts,
-    KeyHistoryRequest, KeyHistoryResponse, SetHistoryRequest, SetHistoryResponse, moment::At,
+    KeyHistoryRequest, KeyHistoryResponse, SetHistoryRequest, SetHistoryResponse,
 };
-use drey_core::internal::Change;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{KeyVersion, Moment};
+use drey_core::operation::{Change, KeyVersion, Moment};
 use drey_core::{Error, Version};
 use drey_service::internal::facts;
 use drey_service::json::history::message;
@@ -20,8 +20,7 @@ pub(crate) async fn of_key(call: &Call, request: KeyHistoryRequest) -> Result<Ke
     let key = (BucketName::new(bucket)?, Key::new(key)?);
     let page = history::of_key(call, convert::read_mode(read)?, key, before_version.map(Version), limit).await?;
     let version = |KeyVersion { version, time_ms, kind, .. }| {
-        let proto::Event { kind, entry, .. } =
-            watch::event(Change { version, kind: kind.into_plain(), previous: None });
+        let proto::Event { kind, entry, .. } = watch::event(Change { version, kind, previous: None });
         proto::KeyVersion { kind, entry, time_ms }
     };
     Ok(KeyHistoryResponse { versions: page.versions.into_iter().map(version).collect(), more: page.more })

@@ -5,12 +5,13 @@ use drey_client::proto::import_request::{Key as ImportedKey, Lease as ImportedLe
 use drey_client::proto::{
     BatchRequest, BatchResponse, ImportRequest, ImportResponse, ReplicateRequest, ReplicateResponse, RequestId,
 };
-use drey_core::internal::replication::{ReplicationStep, Token, staged_name};
-use drey_core::internal::{Command, Parts, Reason, Write};
+use drey_core::collection::parts::Parts;
+use drey_core::error::Reason;
 use drey_core::limits::ENTRY_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::keyspace::{ImportStep, ImportedChange, Lease};
-use drey_core::operation::{Entry, KeyValue, ReadMode};
+use drey_core::operation::replication::{ReplicationStep, Token, staged_name};
+use drey_core::operation::{Command, Entry, KeyValue, ReadMode, Write};
 use drey_core::protobuf_fields::{contents, fields};
 use drey_core::{Error, Version};
 use drey_io::calls::requests::{BatchReply, FromReply};
@@ -63,7 +64,7 @@ async fn describe(keyspace: Keyspace<'_>, first_lease: u64) -> Result<ImportResp
 }
 
 fn key_value(ImportedKey { key, value, version, created, puts, lease, .. }: ImportedKey) -> KeyValue {
-    KeyValue::new(Entry { key, value, version: Version(version), ttl_ms: None }, Version(created), puts, lease)
+    KeyValue::new(Entry::plain(key, value, Version(version), None), Version(created), puts, lease)
 }
 
 fn change(

@@ -1,10 +1,11 @@
 //! `Kv.Watch`.
 
 use bytes::Bytes;
-use drey_client::proto::{self, Event, WatchEvents, WatchRequest, event::Kind};
+use drey_client::proto::event::Kind;
+use drey_client::proto::{self, Event, WatchEvents, WatchRequest};
 use drey_core::Version;
-use drey_core::internal::{Change, ChangeKind, Changes, Entry};
 use drey_core::name::BucketName;
+use drey_core::operation::{Change, ChangeKind, Changes, Entry};
 use drey_io::calls::watch::Watch;
 use drey_service::Call;
 use drey_service::internal::watch::{ChangesWithCall, sent_until};

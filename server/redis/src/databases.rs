@@ -2,8 +2,8 @@
 //! can have its home as number 0 instead, and then has no other database unless a grant names one.
 
 use drey_core::Error;
-use drey_core::internal::access::{Privileges, User};
 use drey_core::name::BucketName;
+use drey_core::system::access::{Privileges, User};
 use drey_service::Call;
 
 use crate::refusal::Refusal;

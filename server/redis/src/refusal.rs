@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use drey_core::Error;
-use drey_core::internal::Reason;
+use drey_core::error::Reason;
 use drey_core::printable::printable;
 
 /// The maximum length of an unknown command in an error message, as in Redis.

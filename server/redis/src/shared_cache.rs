@@ -3,7 +3,7 @@
 //! Each owner finds only its own items. A full cache forgets the oldest item of the owner who has
 //! the most, so that no owner can push out the items of one who has fewer.
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 

@@ -1,7 +1,7 @@
 //! Replies, and their encoding in both versions of the protocol.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use drey_core::collection::internal::Fields;
+use drey_core::collection::lean_reads::Fields;
 
 use crate::refusal::Refusal;
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_io::mailbox::ReplySender;
 
 /// The blocking commands of this process, by [`Waiter::number`](drey_core::executor::Waiter::number).

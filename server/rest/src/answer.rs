@@ -4,7 +4,7 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::Entry;
+use drey_core::operation::Entry;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::Serialize;

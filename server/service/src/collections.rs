@@ -4,9 +4,8 @@
 
 use drey_client::proto;
 pub use drey_core::collection::{Cell, Collection, Element, Failure, Kind, Part, Scored, Summary, check_count, stream};
-use drey_core::internal::Entry;
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Entry, ReadMode};
 use drey_core::{Error, Version};
 use futures_lite::StreamExt;
 
@@ -30,13 +29,7 @@ pub async fn read_part(
     part.ok_or_else(|| Error::NotFound(format!("key {:?} has no collection", String::from_utf8_lossy(key.as_bytes()))))
 }
 
-/// Returns the message for an entry, which may be a collection.
-pub fn entry_message(entry: drey_core::operation::Entry) -> proto::Entry {
-    message_of_entry(entry.into())
-}
-
-/// Like [`entry_message`], with the engine's type.
-#[doc(hidden)]
+/// Returns the message for an entry.
 pub fn message_of_entry(entry: Entry) -> proto::Entry {
     let collection = entry.collection().map(summary_message);
     let value = if collection.is_some() { Default::default() } else { entry.value };
@@ -54,7 +47,12 @@ pub(crate) fn summary_message(Summary { kind, len, bytes, event, .. }: Summary) 
 
 /// Returns the message for a part.
 pub fn part_message(part: Part) -> proto::CollectionPart {
-    let entry = Some(entry_message(part.summary_entry()));
+    let entry = Some(message_of_entry(Entry::of_collection(
+        part.key.as_bytes().clone(),
+        &part.summary,
+        part.version,
+        part.ttl_ms,
+    )));
     let elements = part.elements.into_iter().map(|strings| proto::Element { strings }).collect();
     proto::CollectionPart { entry, position: part.position, elements, more: part.more }
 }

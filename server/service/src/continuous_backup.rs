@@ -4,17 +4,16 @@ use std::sync::Arc;
 
 use drey_backup::{ObjectError, Place, Probe, PublicKeys};
 use drey_client::proto::{CheckBackupPlaceRequest, RecordVerificationRequest, SetBackupRequest, SetBackupResponse};
-use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
+use drey_core::operation::{Command, Operation, Write};
 use drey_core::printable::printable;
 use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::wire::format::FORMAT_WITH_BOUNDS;
 use drey_core::{Error, NodeId};
-use drey_io::NodeHandle;
 use drey_io::calls::buckets::join_all;
 use drey_io::calls::requests::{FromReply, MembersReply};
 use drey_io::internal::state_of;
-use drey_io::runtime;
+use drey_io::{NodeHandle, runtime};
 use tokio::sync::Semaphore;
 
 use crate::Backend;

@@ -8,9 +8,8 @@ use std::hash::{BuildHasher, RandomState};
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::collection::{Element, Kind};
-use drey_core::internal::Entry;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Entry, ReadMode};
 use drey_core::system::Permission;
 use sha1::{Digest, Sha1};
 

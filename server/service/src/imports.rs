@@ -1,9 +1,9 @@
-//! The [importing state](drey_core::internal::replication) of buckets.
+//! The [importing state](drey_core::operation::replication) of buckets.
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::replication::Token;
 use drey_core::name::BucketName;
+use drey_core::operation::replication::Token;
 use drey_core::system::Permission;
 
 use crate::Call;

@@ -18,7 +18,7 @@
 //! - [`ownership`] keeps the sessions and idempotency keys of identities apart;
 //! - `access` authenticates callers, and changes users and roles;
 //! - [`time_slice`] and [`large_json`] let long work take turns with other clients;
-//! - [`members`], [`identities`], [`backups`] and [`continuous_backup`] are the calls of administrators;
+//! - [`members`], [`backups`] and [`continuous_backup`] are the calls of administrators;
 //! - [`status`] returns the state of the node, [`metrics`] its metrics for Prometheus, and [`live`]
 //!   its current log lines and calls;
 //! - `findings` says what is wrong with the node;
@@ -40,7 +40,6 @@ mod continuous_backup;
 mod element_edit;
 mod findings;
 mod http_api;
-pub mod identities;
 mod imports;
 pub mod json;
 mod keys;
@@ -56,7 +55,6 @@ pub mod pattern;
 mod programs;
 mod protobuf;
 mod regions;
-mod released;
 mod reload;
 pub mod rpc;
 pub mod status;
@@ -71,9 +69,8 @@ pub use call::{Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
 pub use connection::{BoxedBody, Duplex, Socket};
 pub use drey_core::executor::{Overlay, overlay};
 use drey_io::calls::wrong_reply;
-pub use drey_io::calls::{buckets, history, unexpected};
+pub use drey_io::calls::{buckets, history};
 pub use drey_io::metrics::Protocol;
-pub use released::{kv, scan, search, watch};
 pub use reload::{Change, Reload};
 pub use time_slice::TimeSlice;
 

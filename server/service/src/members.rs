@@ -6,12 +6,10 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use drey_core::internal::Operation;
 use drey_core::limits::MEMBERS_MAX;
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Operation, ReadMode};
 use drey_core::placement::SYSTEM_GROUP;
-use drey_core::system::Identities;
-use drey_core::system::{Identity, Members, check_address, check_name};
+use drey_core::system::{Identities, Identity, Members, check_address, check_name};
 use drey_core::{Error, GroupId, NodeId};
 use drey_io::calls::members;
 use drey_io::calls::requests::{self, Request};

@@ -8,8 +8,8 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
-use drey_core::internal::{Command, Cost, Operation, Reply, Write};
-use drey_core::operation::{Owner, WriteId};
+use drey_core::operation::{Command, Operation, Owner, Reply, Write, WriteId};
+use drey_core::scheduler::cost::Cost;
 use drey_core::wire::format::FORMAT_WITH_OWNERS;
 use drey_core::{Error, GroupId};
 use drey_io::internal::identity_connections_max;

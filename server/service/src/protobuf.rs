@@ -1,7 +1,7 @@
 //! Reads and writes the fields of protobuf messages for which this crate has no types.
 
-pub(crate) use drey_core::internal::protobuf::Content;
-use drey_core::internal::protobuf::take_field;
+pub(crate) use drey_core::codec::protobuf::Content;
+use drey_core::codec::protobuf::take_field;
 
 /// How many fields of a message are searched for a certain one.
 const SEARCHED_MAX: usize = 16;

@@ -1,12 +1,11 @@
 //! The calls of any protocol that read, compute and then write: see [`drey_core::executor`].
 
 use bytes::Bytes;
-use drey_core::Error;
 use drey_core::executor::{Task, Waiter};
-use drey_core::internal::small_limits;
 use drey_core::limits::{REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, Key};
 use drey_core::system::Permission;
+use drey_core::{Error, small_limits};
 use drey_io::metrics::Started;
 use prost::Message;
 

@@ -2,9 +2,8 @@
 
 use std::fmt::Write;
 
-use drey_core::internal::access;
-use drey_core::internal::small_limits;
-use drey_core::limits;
+use drey_core::system::access;
+use drey_core::{limits, small_limits};
 use drey_io::internal::MemoryPlan;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
 use drey_service::internal::{EtcdLimits, USUAL_BYTES_MAX};

@@ -1,7 +1,5 @@
 //! Creates the first administrator of a new cluster, from the token in `--admin-token-file`.
 
-#![allow(deprecated, reason = "only the released call of a node takes a timeout of its own")]
-
 use std::time::Duration;
 
 use drey_core::operation::{Command, Operation};

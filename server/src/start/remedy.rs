@@ -112,7 +112,7 @@ pub(super) fn for_end_error(error: &EndError, args: &StartArgs) -> String {
     if let EndError::LeftBehind(_) = error {
         return format!("drey recover --data-dir {} --save FILE, then {}", args.data_dir.display(), join_command(args));
     }
-    if drey_core::internal::names_lost_directory(&error.to_string()) {
+    if drey_core::error::names_lost_directory(&error.to_string()) {
         return "the same command, with --replace-lost".to_owned();
     }
     after_remedy(&error.to_string())

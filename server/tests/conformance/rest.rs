@@ -3,7 +3,7 @@
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{BatchOp, BucketInfo, Condition, Entry, OpResult, Page, Reply};
 use drey_core::{GroupId, Version};
-use drey_server::json::Bytes;
+use drey_service::json::Bytes;
 use percent_encoding::{NON_ALPHANUMERIC, percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use drey_io::{Config, ConnectionHandler, Node, NodeHandle};
 use drey_server::listen;
-use drey_server::service::{Budgets, Settings};
+use drey_service::{Budgets, Settings};
 
 use crate::support::ports::reserve_address;
 

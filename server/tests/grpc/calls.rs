@@ -4,13 +4,15 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use drey_client::MEMBERS_METADATA_KEY;
+use drey_client::proto::condition::Test;
 use drey_client::proto::kv_client::KvClient;
+use drey_client::proto::member::Role;
 use drey_client::proto::{
     BatchRequest, Condition, CreateBucketRequest, DeleteOp, DeleteRequest, DescribeBucketRequest, DropBucketRequest,
-    ExpireRequest, GetManyRequest, GetRequest, ListBucketsRequest, Op, PutOp, PutRequest, StatusRequest,
-    condition::Test, member::Role, op,
+    ExpireRequest, GetManyRequest, GetRequest, ListBucketsRequest, Op, PutOp, PutRequest, StatusRequest, op,
 };
-use drey_server::proto::health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
+use drey_grpc::proto::health::health_check_response::ServingStatus;
+use drey_grpc::proto::health::{HealthCheckRequest, HealthCheckResponse};
 use futures_lite::StreamExt;
 use tonic::Code;
 use tonic::codegen::http::uri::PathAndQuery;

@@ -1,8 +1,8 @@
 //! Tests server reflection as generic clients use it: several requests on one stream.
 
-use drey_server::proto::reflection::server_reflection_request::MessageRequest;
-use drey_server::proto::reflection::server_reflection_response::MessageResponse;
-use drey_server::proto::reflection::{ServerReflectionRequest, ServerReflectionResponse};
+use drey_grpc::proto::reflection::server_reflection_request::MessageRequest;
+use drey_grpc::proto::reflection::server_reflection_response::MessageResponse;
+use drey_grpc::proto::reflection::{ServerReflectionRequest, ServerReflectionResponse};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::{Code, Request};
 use tonic_prost::ProstCodec;

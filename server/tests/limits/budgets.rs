@@ -13,7 +13,7 @@ use drey_client::logic::RetryPolicy;
 use drey_client::proto::{GetManyRequest, GetRequest, PutRequest, ScanRequest, StatusRequest};
 use drey_client::{Batch, Bucket, Client, ReadMode, Scan};
 use drey_core::limits::VIEW_IDLE_MS_MAX;
-use drey_server::proto::health::HealthCheckRequest;
+use drey_grpc::proto::health::HealthCheckRequest;
 
 use crate::support::frames::{Sender, WINDOW_UPDATE, call, frame, get, preface, send_what_goes};
 use crate::support::processes::Cluster;

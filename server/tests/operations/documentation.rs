@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use clap::ValueEnum;
 use clap::error::ErrorKind;
-use drey_server::cli::command;
+use drey_cli::command;
 use drey_server::reference::Page;
 
 fn repository() -> PathBuf {

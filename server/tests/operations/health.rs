@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use drey_server::proto::health::{HealthCheckRequest, HealthCheckResponse, health_check_response::ServingStatus};
+use drey_grpc::proto::health::health_check_response::ServingStatus;
+use drey_grpc::proto::health::{HealthCheckRequest, HealthCheckResponse};
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Streaming};

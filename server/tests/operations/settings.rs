@@ -4,10 +4,10 @@
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use drey_server::cli::{Cli, Command, StartArgs, command, parse};
-use drey_server::config::example::{self, Language};
-use drey_server::config::table::Setting;
-use drey_server::config::{ConfigFile, Origin, Origins, Table, variables};
+use drey_cli::config::example::{self, Language};
+use drey_cli::config::table::Setting;
+use drey_cli::config::{ConfigFile, Origin, Origins, Table, variables};
+use drey_cli::{Cli, Command, StartArgs, command, parse};
 
 fn table() -> Table {
     Table::new(command())

@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::thread;
 
-use drey_server::service::Settings;
+use drey_service::Settings;
 
 use super::server::Server;
 

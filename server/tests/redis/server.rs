@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use drey_io::{Config, ConnectionHandler, Engine, Node};
 use drey_server::listen;
-use drey_server::service::{Budgets, Settings};
 use drey_service::internal::{SCRIPT_TIME_MAX, set_script_time_limit};
+use drey_service::{Budgets, Settings};
 use futures_lite::future::block_on;
 use tempfile::TempDir;
 

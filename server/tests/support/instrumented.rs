@@ -10,7 +10,7 @@ use drey_core::system::Members;
 use drey_core::{Error, Version};
 use drey_io::metrics::{ExecutorMetrics, Measured};
 use drey_io::{AccessRules, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness, runtime};
-use drey_server::service::{Backend, Shards};
+use drey_service::{Backend, Shards};
 
 /// A get of this key waits until its deadline.
 pub(crate) const HANGS: &str = "hangs";
@@ -120,7 +120,7 @@ impl Backend for Instrumented {
     async fn call(&self, operation: Operation, timeout_ms: u64) -> Result<Reply, Error> {
         let _waiting = Waiting::new(&self.controls);
         match &operation {
-            Operation::Read(_, _, ReadOp::GetUpTo { key, .. }) => {
+            Operation::Read(_, _, ReadOp::Get { key, .. }) => {
                 let key = std::str::from_utf8(key.as_bytes()).unwrap_or_default();
                 if key == HANGS {
                     runtime::sleep(Duration::from_millis(timeout_ms)).await;

@@ -11,7 +11,7 @@ use drey_client::proto::cluster_client::ClusterClient;
 use drey_client::proto::kv_client::KvClient;
 use drey_io::{Config, ConnectionHandler, Engine, Node};
 use drey_server::listen;
-use drey_server::service::{Budgets, Caller, Settings, Shards};
+use drey_service::{Budgets, Caller, Settings, Shards};
 use futures_lite::future::block_on;
 use tempfile::TempDir;
 use tonic::codegen::http::uri::PathAndQuery;

@@ -1,10 +1,10 @@
 //! The invariants of continuous backups.
 
 use drey_core::GroupId;
-use drey_core::internal::shipping::{
+use drey_core::placement::all_groups;
+use drey_core::shipping::{
     Coverage, Forks, InFork, Inventory, Located, Manifest, Objects, Plan, Position, Replay, Until,
 };
-use drey_core::placement::all_groups;
 use drey_core::store::MemoryStore;
 
 use super::store::Plain;

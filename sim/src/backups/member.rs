@@ -3,11 +3,11 @@
 use std::cell::RefCell;
 use std::sync::{Mutex, MutexGuard};
 
-use drey_core::internal::shipping::{
+use drey_core::placement::{SYSTEM_GROUP, all_groups};
+use drey_core::shipping::{
     Destination, GroupFolder, InFork, Leader, ObjectError, Progress, Published, Publisher, Shipped, Shipper, Wanted,
     Writer,
 };
-use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::{GroupId, Term};
 
 use super::Backups;

@@ -11,10 +11,10 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use drey_core::internal::Write;
-use drey_core::internal::shipping::{Destination, GroupFolder, InFork, Leader, ObjectError, Origin, Position, Tail};
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::operation::Write;
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
+use drey_core::shipping::{Destination, GroupFolder, InFork, Leader, ObjectError, Origin, Position, Tail};
+use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::{GroupId, LogIndex, Term};
 

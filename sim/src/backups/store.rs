@@ -3,8 +3,8 @@
 use std::cell::{Cell, RefCell};
 
 use bytes::Bytes;
-use drey_core::internal::shipping::{ObjectError, Objects};
-use drey_core::internal::sorted::SortedMap;
+use drey_core::shipping::{ObjectError, Objects};
+use drey_core::sorted::SortedMap;
 
 use crate::rng::Rng;
 

@@ -4,7 +4,7 @@
 //! clocks. That offset includes the delay of the leader's last survey, so it falls when a quick survey
 //! follows a slow one.
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, LogIndex};
 
 #[derive(Clone, Copy)]

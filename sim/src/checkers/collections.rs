@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drey_core::collection::{Element, Kind};
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::Key;
+use drey_core::sorted::IndirectSort;
 
 pub(crate) const MODEL: &str = "a collection has the elements of its model";
 

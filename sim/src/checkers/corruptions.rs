@@ -1,6 +1,6 @@
 //! The replicas whose stores the simulator has corrupted. Only these may be found to differ.
 
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::{GroupId, NodeId};
 
 /// The corrupted replicas of a run.

@@ -5,7 +5,7 @@
 //! intervals overlap, an update was lost. If the rest of the final sum is larger than all unknown
 //! increments together, an increment was applied twice.
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use super::Violation;
 use crate::workloads::counters::{Count, Counted};

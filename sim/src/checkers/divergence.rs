@@ -1,7 +1,7 @@
 //! Tracks which replicas may have another history than the rest of their group. That is possible
 //! only after a disk was rolled back.
 
-use drey_core::internal::sorted::SortedSet;
+use drey_core::sorted::SortedSet;
 use drey_core::{GroupId, NodeId};
 
 /// The replicas that may differ from the others.

@@ -4,7 +4,7 @@
 //! Linearizability implies this if the history ends with reads of all keys. This checker needs no
 //! search, reports the loss more clearly, and notices if the last reads are missing.
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use super::Violation;
 use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};

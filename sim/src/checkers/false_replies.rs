@@ -3,9 +3,9 @@
 //! that invariant. Only `tests/false_replies.rs` uses this: no seed does.
 
 use bytes::Bytes;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write};
+use drey_core::sorted::SortedMap;
 use drey_core::{Error, Version};
 
 use crate::checkers::{ONE_VERSION, counters, expiry, local_reads, locks, scans};
@@ -101,7 +101,7 @@ impl ReplyForger {
     pub fn forge(&mut self, asked: &Operation, answer: &mut Result<Reply, Error>, is_final: bool) {
         let forges_now = self.rng.chance(FORGED);
         match asked {
-            Operation::Read(_, mode, ReadOp::Get { bucket, key }) => {
+            Operation::Read(_, mode, ReadOp::Get { bucket, key, .. }) => {
                 let name = (bucket.clone(), key.clone());
                 // Only true replies are remembered.
                 match self.get(&name, *mode, answer, is_final, forges_now) {
@@ -109,7 +109,7 @@ impl ReplyForger {
                     None => self.remember(name, answer),
                 }
             }
-            Operation::Read(_, mode, ReadOp::GetMany { bucket, keys }) => {
+            Operation::Read(_, mode, ReadOp::GetMany { bucket, keys, .. }) => {
                 if self.kind == FalseReply::DroppedComesBack
                     && *mode == ReadMode::Linearizable
                     && !is_final
@@ -203,7 +203,7 @@ impl ReplyForger {
             (FalseReply::ScanSkips, ReadOp::Scan { .. }, Ok(Reply::Page(page))) if forges_now => {
                 page.entries.pop();
             }
-            (FalseReply::ChangeMissing, ReadOp::Changes(_), Ok(Reply::Changes(found))) if forges_now => {
+            (FalseReply::ChangeMissing, ReadOp::Changes { .. }, Ok(Reply::Changes(found))) if forges_now => {
                 found.changes.pop();
             }
             (FalseReply::PagesDiffer, ReadOp::ScanNext { .. }, Ok(Reply::Page(page))) if forges_now => {

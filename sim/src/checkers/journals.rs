@@ -2,7 +2,7 @@
 //! that agrees with the order of time. A refused entry is not. Each read is a prefix of all later
 //! reads.
 
-use drey_core::internal::sorted::{IndirectSort, SortedMap};
+use drey_core::sorted::{IndirectSort, SortedMap};
 
 use super::Violation;
 use crate::workloads::journal::{Appended, Event};

@@ -1,11 +1,11 @@
-//! Gives each committed entry to the [reference model](drey_core::internal::model), and compares the replies and
+//! Gives each committed entry to the [reference model](drey_core::model), and compares the replies and
 //! the contents of the replicas with what it predicts.
 
-use drey_core::internal::Reply;
-use drey_core::internal::model::{Judge, Tally};
-use drey_core::internal::sorted::SortedMap;
 use drey_core::machine::Machine;
+use drey_core::model::{Judge, Tally};
+use drey_core::operation::Reply;
 use drey_core::placement::all_groups;
+use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::Committed;
 use drey_core::store::Read;
 use drey_core::system::Founder;

@@ -1,6 +1,6 @@
 //! There is one leader in each term of each group (Raft's election safety).
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, NodeId};
 
 use super::Violation;

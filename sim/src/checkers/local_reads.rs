@@ -6,7 +6,7 @@
 //! Nothing is promised between nodes, after a restart, or between a client's own writes and its
 //! local reads.
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use super::Violation;
 use crate::checkers::history::{Call, History, ObjectId, Operation, Outcome, Slot, Step, ValueId};

@@ -1,7 +1,7 @@
 //! Locks: from when a client learns that it holds a lock until it asks to release it, no other
 //! client is told the same. The token of the holder stays in place.
 
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 
 use super::Violation;
 use crate::workloads::locks::Hold;

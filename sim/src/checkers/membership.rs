@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use drey_core::internal::sorted::SortedMap;
 use drey_core::raft::Configuration;
+use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::Committed;
 use drey_core::system::{Member, Members, Vote};
 use drey_core::{GroupId, LogIndex, NodeId, Term};

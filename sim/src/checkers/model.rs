@@ -2,7 +2,7 @@
 //! a pure function from a state and an operation with its result to the next state, or to `None` if
 //! the result is impossible in that state.
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use crate::checkers::history::{ABSENT, Call, Found, Guard, OBJECT_KEYS_MAX, Operation, Outcome, Slot, Step, ValueId};
 

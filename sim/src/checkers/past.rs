@@ -7,9 +7,9 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, Change, ChangeKind, Changes, Entry, KeyHistory, KeyVersion, RangeRead};
+use drey_core::sorted::SortedMap;
 
 use super::expiry::WALL_CLOCK_SKEW_MS_MAX;
 use super::{Violation, ensure};
@@ -334,7 +334,7 @@ mod tests {
 
     #[test]
     fn a_write_is_in_the_history_if_and_only_if_it_was_committed() {
-        let entry = Entry { key: "k".into(), value: "a".into(), version: Version(1), ttl_ms: None };
+        let entry = Entry::plain("k".into(), "a".into(), Version(1), None);
         let changes = vec![Change { version: Version(1), kind: ChangeKind::Put(entry), previous: None }];
         for (value, version, holds) in
             [("a", Some(1), true), ("b", None, true), ("a", None, false), ("b", Some(1), false)]

@@ -3,7 +3,7 @@
 //! scan is not older than its call. No scan contains writes that were sent after its return.
 
 use drey_core::GroupId;
-use drey_core::internal::sorted::{IndirectSort, SortedMap};
+use drey_core::sorted::{IndirectSort, SortedMap};
 
 use super::Violation;
 use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};

@@ -1,7 +1,7 @@
 //! Equal states at equal indexes (Raft's state machine safety): all replicas of a group that have
 //! applied the same entries have the same data, byte for byte.
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, NodeId};
 
 use super::Violation;

@@ -3,7 +3,7 @@
 //! return a lower one.
 
 use drey_core::GroupId;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use super::Violation;
 use crate::checkers::history::{History, ObjectId, Operation, Slot};

@@ -4,7 +4,7 @@
 //! This follows what the tasks of one executor have told it.
 
 use drey_core::executor::Waiter;
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::sorted::{SortedMap, SortedSet};
 
 use super::{Violation, ensure};
 

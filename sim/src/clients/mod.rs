@@ -16,9 +16,9 @@ mod workload_clients;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use drey_core::internal::sorted::{IndirectSort, SortedMap};
 use drey_core::name::BucketName;
 use drey_core::operation::{Operation, Reply};
+use drey_core::sorted::{IndirectSort, SortedMap};
 use drey_core::system::{Members, SystemWrite};
 use drey_core::{Error, GroupId, Incarnation, NodeId, RequestId};
 

@@ -370,19 +370,7 @@ fn bucket(operation: &Operation) -> Option<&str> {
     match operation {
         Operation::Write(command) if matches!(command.write, Write::System(_)) => None,
         Operation::Write(command) => Some(command.bucket.as_str()),
-        Operation::Read(_, _, read) => match read {
-            ReadOp::Get { bucket, .. }
-            | ReadOp::GetUpTo { bucket, .. }
-            | ReadOp::GetMany { bucket, .. }
-            | ReadOp::GetManyUpTo { bucket, .. } => Some(bucket.as_str()),
-            ReadOp::Scan { bucket, .. } | ReadOp::DescribeBucket { bucket } => Some(bucket.as_str()),
-            ReadOp::Changes(read) => Some(read.bucket.as_str()),
-            ReadOp::ScanNext { .. }
-            | ReadOp::ScanEnd { .. }
-            | ReadOp::ListBuckets { .. }
-            | ReadOp::Members
-            | ReadOp::ChangesEnd => None,
-        },
+        Operation::Read(_, _, read) => read.bucket().map(|bucket| bucket.as_str()),
         Operation::Transfer(..) | Operation::Status | Operation::PauseWrites(_) => None,
     }
 }

@@ -2,8 +2,8 @@
 //! They repeat a write with the same id through any node until they know its outcome. The checkers
 //! see it as one operation. If it was applied twice, an old value would replace a newer one.
 
-use drey_core::internal::sorted::SortedMap;
 use drey_core::operation::{Operation, Reply, WriteId};
+use drey_core::sorted::SortedMap;
 use drey_core::{Error, GroupId};
 
 // The name of earlier releases.

@@ -119,6 +119,7 @@ fn restore(client: &mut DrillClient<'_>) -> Result<Vec<(Bytes, bool)>, Stop> {
         value: vec![7; if number < ARCHIVED / 2 { 1 } else { 400 }].into(),
         version: Version(1),
         ttl_ms: [None, Some(10 * AGE_MS), Some(AGE_MS)][number as usize % 3],
+        content: drey_core::operation::Content::Value,
     };
     let entries: Vec<Entry> = (0..ARCHIVED).map(entry).collect();
     archive_options(client)?;

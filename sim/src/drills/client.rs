@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{
-    BatchOp, BucketInfo, ChangesRead, Command, Entry, ExtendedWrite, Operation, Page, ReadMode, ReadOp, Reply, Write,
+    BatchOp, BucketInfo, ChangesRead, Command, Entry, Operation, Page, ReadMode, ReadOp, Reply, Write,
 };
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, RequestId, Version};
@@ -150,14 +150,14 @@ impl<'a> DrillClient<'a> {
     }
 
     /// Returns the reply to an extended write of the bucket, which must succeed.
-    pub(super) fn extended(&mut self, write: ExtendedWrite) -> Result<Reply, Stop> {
-        let write = write.into_write().map_err(|error| broken("a write is valid", error))?;
+    pub(super) fn extended(&mut self, write: Write) -> Result<Reply, Stop> {
+        let write = write.checked().map_err(|error| broken("a write is valid", error))?;
         self.succeeds(self.write(write))
     }
 
     /// Like [`DrillClient::fails`], for an extended write. Some are refused before they can be sent.
-    pub(super) fn refuses(&mut self, claim: &str, write: ExtendedWrite, code: &str) -> Result<(), Stop> {
-        match write.into_write() {
+    pub(super) fn refuses(&mut self, claim: &str, write: Write, code: &str) -> Result<(), Stop> {
+        match write.checked() {
             Ok(write) => self.fails(claim, self.write(write), code),
             Err(error) => ensure(claim, error.code() == code, error),
         }
@@ -192,7 +192,7 @@ impl<'a> DrillClient<'a> {
     pub(super) fn watch(&self, range: KeyRange, from: Version) -> Operation {
         let (bucket, from) = (self.bucket.clone(), Some(from));
         let read = ChangesRead { bucket, range, from, waits: true, with_previous: false, bytes_max: REPLY_BYTES_MAX };
-        self.local_read(ReadOp::Changes(Box::new(read)))
+        self.local_read(ReadOp::changes(Box::new(read)))
     }
 
     /// Creates the bucket, and waits until the host has it.
@@ -225,7 +225,7 @@ impl<'a> DrillClient<'a> {
 
     /// Returns the value of a key.
     pub(super) fn get(&mut self, name: &str) -> Result<Option<Bytes>, Stop> {
-        match self.succeeds(self.read(ReadOp::Get { bucket: self.bucket.clone(), key: key(name) }))? {
+        match self.succeeds(self.read(ReadOp::get(self.bucket.clone(), key(name))))? {
             Reply::Entry(entry) => Ok(entry.map(|entry| entry.value)),
             reply => Err(broken("a key is read", reply)),
         }

@@ -127,7 +127,7 @@ fn write(client: &mut DrillClient<'_>, name: &'static str) -> Result<WrittenKey,
 }
 
 fn get(client: &DrillClient<'_>, name: &str) -> Operation {
-    client.read(ReadOp::Get { bucket: client.bucket.clone(), key: key(name) })
+    client.read(ReadOp::get(client.bucket.clone(), key(name)))
 }
 
 fn check_time_left(client: &mut DrillClient<'_>, written: &WrittenKey, down_ms: u64) -> Result<(), Stop> {

@@ -68,7 +68,7 @@ pub(super) fn many_expiries(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     // Once the first key is gone, the last one is hidden, although it is still stored.
     client.apply((0..KEYS).map(moment))?;
     let until_ms = client.world.now_ms() + TTL_MS;
-    let both = ReadOp::GetMany { bucket: client.bucket.clone(), keys: vec![key("k0"), key("k999")] };
+    let both = ReadOp::get_many(client.bucket.clone(), vec![key("k0"), key("k999")]);
     loop {
         match client.succeeds(client.read(both.clone()))? {
             Reply::Entries(found) if found.iter().all(Option::is_none) => return Ok(()),

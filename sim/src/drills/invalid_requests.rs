@@ -2,15 +2,14 @@
 //! rare requests.
 
 use bytes::Bytes;
-use drey_core::internal;
-use drey_core::internal::regions::RegionChange;
-use drey_core::internal::replication::{ReplicationStep, Token};
 use drey_core::limits::{
     ADDRESS_BYTES_MAX, BATCH_BYTES_MAX, BATCH_OPS_MAX, BATCH_RANGES_MAX, ERROR_TEXT_BYTES_MAX, GRANTS_MAX,
     IDENTITY_NAME_BYTES_MAX, KEY_BOUND_BYTES_MAX, KEY_BYTES_MAX, NODE_NAME_BYTES_MAX, VALUE_BYTES_MAX,
 };
 use drey_core::name::{BucketName, Key, KeyRange};
+use drey_core::operation::replication::{ReplicationStep, Token};
 use drey_core::operation::{BatchOp, ChangesRead, Command, Condition, Operation, ReadOp, Reply, Write};
+use drey_core::system::regions::RegionChange;
 use drey_core::system::{BackupChange, BackupSetting, Grant, Identity, Permission, SystemWrite};
 use drey_core::{Error, NodeId, Version};
 
@@ -28,7 +27,7 @@ pub(super) fn invalid_requests(client: &mut DrillClient<'_>) -> Result<(), Stop>
     let rename = Write::RenameBucket { to: client.bucket.clone(), created_version: Version(1), replace: true };
     invalid.push(Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write: rename }));
     invalid.extend(invalid_imports().map(|write| client.write(write.into())));
-    let of_cluster = |write: internal::Write| Command { bucket: BucketName::DEFAULT, id: None, write: write.into() };
+    let of_cluster = |write: Write| Command { bucket: BucketName::DEFAULT, id: None, write: write.into() };
     invalid.extend(invalid_backups().chain(invalid_regions()).map(of_cluster).map(Operation::Write));
     // These cannot have an id.
     let revoke = |name: String| system(SystemWrite::RevokeIdentity { name });
@@ -72,7 +71,7 @@ fn rare_watches(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.bucket = client.name_in(client.group(), 0);
     let (bucket, range) = (client.bucket.clone(), prefix("k"));
     let read = ChangesRead { bucket, range, from: None, waits: false, with_previous: false, bytes_max: 1 };
-    client.fails("a watch needs its bucket", client.read(ReadOp::Changes(Box::new(read))), "bucket_not_found")?;
+    client.fails("a watch needs its bucket", client.read(ReadOp::changes(Box::new(read))), "bucket_not_found")?;
     let next = Version(client.create(None, None)?.created_version.0 + 1);
     let elsewhere = client.watch(prefix("k"), next);
 
@@ -112,7 +111,7 @@ fn rare_requests(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let version = client.apply([put("k", "v")])?;
     let (bucket, range) = (client.bucket.clone(), prefix("k"));
     let read = ChangesRead { bucket, range, from: None, waits: false, with_previous: false, bytes_max: 1 };
-    let reply = client.succeeds(client.read(ReadOp::Changes(Box::new(read))))?;
+    let reply = client.succeeds(client.read(ReadOp::changes(Box::new(read))))?;
     let is_later = matches!(&reply, Reply::Changes(read) if read.next > version);
     ensure("a watch begins after all writes", is_later, reply)
 }
@@ -134,15 +133,15 @@ fn invalid_writes() -> [Write; 6] {
     ]
 }
 
-fn invalid_imports() -> [internal::Write; 2] {
+fn invalid_imports() -> [Write; 2] {
     let steps = [
         ReplicationStep::Claim { source: "two\nlines".to_owned(), former: 0, adopts_keys: true },
         ReplicationStep::Swap { progress: vec![0; 1 << 17].into() },
     ];
-    steps.map(|step| internal::Write::Replicate { token: Token { claim: 1, sequence: 0 }, step })
+    steps.map(|step| Write::Replicate { token: Token { claim: 1, sequence: 0 }, step })
 }
 
-fn invalid_backups() -> impl Iterator<Item = internal::Write> {
+fn invalid_backups() -> impl Iterator<Item = Write> {
     let long = || "a".repeat(1 << 12);
     let valid = || BackupSetting { place: "/backup".to_owned(), keep_ms: 60_000, recipients: Vec::new(), since_ms: 1 };
     let settings = [
@@ -153,17 +152,17 @@ fn invalid_backups() -> impl Iterator<Item = internal::Write> {
     ];
     let changes =
         [BackupChange::IntervalMs(0), BackupChange::Verified { destination: 0, at_ms: 1, failure: Some(long()) }];
-    let settings = settings.into_iter().map(|setting| internal::Write::SetBackup { setting: setting.into() });
-    settings.chain(changes.map(|change| internal::Write::ChangeBackup(change.into())))
+    let settings = settings.into_iter().map(|setting| Write::SetBackup { setting: setting.into() });
+    settings.chain(changes.map(|change| Write::ChangeBackup(change.into())))
 }
 
-fn invalid_regions() -> [internal::Write; 2] {
+fn invalid_regions() -> [Write; 2] {
     let member = drey_core::NodeId(1);
     let changes = [
         RegionChange::Place { member, region: "a b".to_owned() },
         RegionChange::Promote { region: "a".to_owned(), voters: vec![member; 1 << 10], promotions: 0 },
     ];
-    changes.map(|change| internal::Write::ChangeRegions(change.into()))
+    changes.map(|change| Write::ChangeRegions(change.into()))
 }
 
 fn invalid_joins() -> impl Iterator<Item = SystemWrite> {

@@ -1,9 +1,9 @@
 //! Drills with many keys and many scans.
 
-use drey_core::internal::small_limits::BATCH_OPS_MAX;
 use drey_core::limits::{DELETE_STEP_KEYS_MAX, KEYS_COUNTED_MAX, SCAN_PAGE_BYTES_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
 use drey_core::name::KeyRange;
-use drey_core::operation::{BatchOp, ExtendedWrite, Page, ReadOp, Reply, Write};
+use drey_core::operation::{BatchOp, Page, ReadOp, Reply, Write};
+use drey_core::small_limits::BATCH_OPS_MAX;
 use drey_core::{NodeId, Version, ViewId};
 
 use super::client::{DrillClient, Stop, broken, empty_range, ensure, has_code, prefix, put};
@@ -39,7 +39,7 @@ pub(super) fn many_keys(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     ensure("a batch deletes more than a step", left == 0, left)?;
     fill(client, "m", keys)?;
     fill(client, "o", 4 * keys)?;
-    client.extended(ExtendedWrite::Protect { is_protected: true })?;
+    client.extended(Write::Protect { is_protected: true })?;
     client.succeeds(client.write(delete(prefix("o"), false)))?;
     client.fails("a protected bucket is not nearly emptied", client.write(delete(prefix("m"), false)), "refused")
 }

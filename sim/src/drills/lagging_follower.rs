@@ -78,7 +78,7 @@ fn write_and_read(
     lag: Lag,
     length_ms: u64,
 ) -> Result<u64, Stop> {
-    let get = client.read(ReadOp::Get { bucket: client.bucket.clone(), key: key("count") });
+    let get = client.read(ReadOp::get(client.bucket.clone(), key("count")));
     let until_ms = client.world.now_ms() + length_ms;
     let (mut reads, mut least, mut write) = (Vec::new(), Vec::new(), None);
     while client.world.now_ms() < until_ms {

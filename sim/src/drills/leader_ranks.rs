@@ -1,7 +1,7 @@
 //! A drill in which one voter gets a higher priority, and then a slow disk.
 
-use drey_core::internal::LEADER_PRIORITY_DEFAULT;
 use drey_core::placement::all_groups;
+use drey_core::raft::LEADER_PRIORITY_DEFAULT;
 
 use super::client::{DrillClient, Stop, ensure};
 

@@ -1,8 +1,10 @@
 //! A drill in which nobody renews a lease while its group changes the leader, or has none.
 
 use drey_core::limits::LEASE_GRACE_MS;
+use drey_core::operation::ReadOp;
+use drey_core::operation::Write;
 use drey_core::operation::keyspace::{KeyspaceRead, KeyspaceWrite, Lease, Outcome};
-use drey_core::operation::{Command, ExtendedReply, Operation};
+use drey_core::operation::{Command, Operation, Reply};
 
 use super::client::{DrillClient, Stop, broken, violated};
 use crate::checkers::expiry::{EARLY, LATE, WALL_CLOCK_SKEW_MS_MAX};
@@ -58,14 +60,14 @@ fn await_end(client: &mut DrillClient<'_>, id: u64, until_ms: u64) -> Result<(),
 
 /// Returns a write of the drill's keyspace.
 pub(super) fn write(client: &DrillClient<'_>, write: KeyspaceWrite) -> Operation {
-    let write = write.into_write().expect("a valid write");
+    let write = Write::Keyspace(write).checked().expect("a valid write");
     Operation::Write(Command { bucket: client.name_in(client.group(), 1), id: None, write })
 }
 
 pub(super) fn read(client: &mut DrillClient<'_>, id: u64) -> Result<Lease, Stop> {
-    let read = KeyspaceRead::Lease { id, keys_from: None }.of(client.name_in(client.group(), 1));
-    match client.succeeds(client.read(read))?.extended() {
-        Some(ExtendedReply::Keyspace { outcome: Outcome::Lease { lease, .. }, .. }) => Ok(lease),
+    let read = ReadOp::of_keyspace(client.name_in(client.group(), 1), KeyspaceRead::Lease { id, keys_from: None });
+    match client.succeeds(client.read(read))? {
+        Reply::Keyspace { outcome: Outcome::Lease { lease, .. }, .. } => Ok(lease),
         reply => Err(broken("a lease is read", reply)),
     }
 }

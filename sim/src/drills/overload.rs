@@ -4,10 +4,10 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use drey_core::internal::small_limits::BATCH_OPS_MAX;
 use drey_core::limits::{FORMER_VALUE_BYTES_MAX, REQUESTS_PENDING_MAX, UNAPPLIED_BYTES_MAX, WATCHES_WAITING_MAX};
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, Operation, Reply};
+use drey_core::small_limits::BATCH_OPS_MAX;
 use drey_core::wire::Body;
 use drey_core::{Error, RequestId, Version};
 
@@ -50,7 +50,7 @@ fn send_as_peer(client: &mut DrillClient<'_>, write: Operation) -> Vec<RequestId
         client.forge_message(
             client.world.id_of(peer),
             full,
-            Body::Forward { id: u64::MAX, deadline_in_ms: 1_000, command },
+            Body::Forward { id: u64::MAX, deadline_in_ms: 1_000, command: command.into() },
         );
     }
     client.host = peer;

@@ -121,7 +121,7 @@ pub(super) fn hanging_installation(client: &mut DrillClient<'_>) -> Result<(), S
     client.wait_until("a wrong state is found", |world| world.shared.borrow().healing.contains(&(group, id)))?;
 
     client.host = follower;
-    let get = ReadOp::Get { bucket: client.bucket.clone(), key: key("k") };
+    let get = ReadOp::get(client.bucket.clone(), key("k"));
     let mut reads = client.send([client.local_read(get)]);
     client.host = leader;
     reads.extend(client.send([next_page_at(client, id)]));

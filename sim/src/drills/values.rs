@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::small_limits::BATCH_OPS_MAX;
 use drey_core::limits::{
-    CHANGES_APPLIED_BYTES_MAX, DELETE_RANGE_BYTES_MAX, DELETE_STEP_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX,
+    CHANGES_APPLIED_BYTES_MAX, DELETE_RANGE_BYTES_MAX, DELETE_STEP_BYTES_MAX, FORMER_VALUE_BYTES_MAX, REPLY_BYTES_MAX,
+    SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX, VALUE_BYTES_MAX,
 };
-use drey_core::limits::{FORMER_VALUE_BYTES_MAX, SCAN_PAGE_BYTES_MAX, SCAN_PAGE_READ_BYTES_MAX};
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, ReadOp, Reply, Write};
+use drey_core::small_limits::BATCH_OPS_MAX;
 
 use super::client::{DrillClient, Stop, all_served, empty_range, ensure, key, prefix, put};
 use super::overload::send_to_stalled_group;
@@ -35,7 +35,7 @@ pub(super) fn large_values(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     ensure("a scan reads large values in several pages", listed == VALUES, listed)?;
 
     let keys: Vec<_> = names.iter().cycle().take(REPLY_BYTES_MAX / value.len()).map(key).collect();
-    let get_all = client.read(ReadOp::GetMany { bucket: bucket.clone(), keys: keys.clone() });
+    let get_all = client.read(ReadOp::get_many(bucket.clone(), keys.clone()));
     client.fails("a reply is bounded", get_all, "invalid_argument")?;
     let gets = keys.iter().map(|key| BatchOp::Get { key: key.clone() });
     let get_all = client.batch(gets.chain([put("k0", "changed")]));
@@ -46,13 +46,13 @@ pub(super) fn large_values(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     ensure("refused writes have no effect", is_unchanged, "k0")?;
 
     let bytes_max = FORMER_VALUE_BYTES_MAX;
-    let one = ReadOp::GetUpTo { bucket: bucket.clone(), key: key("k0"), bytes_max };
-    for op in [one, ReadOp::GetManyUpTo { bucket, keys: keys[..1].to_vec(), bytes_max }] {
+    let one = ReadOp::Get { bucket: bucket.clone(), key: key("k0"), bytes_max };
+    for op in [one, ReadOp::GetMany { bucket, keys: keys[..1].to_vec(), bytes_max }] {
         let reply = client.succeeds(client.read(op))?;
         let is_told = matches!(reply, Reply::TooLarge { bytes, .. } if bytes == FORMER_VALUE_BYTES_MAX + "k0".len());
         ensure("a bounded read tells the size", is_told, reply)?;
     }
-    let fits = ReadOp::GetUpTo { bucket: client.bucket.clone(), key: key("k0"), bytes_max: 2 * bytes_max };
+    let fits = ReadOp::Get { bucket: client.bucket.clone(), key: key("k0"), bytes_max: 2 * bytes_max };
     let reply = client.succeeds(client.read(fits))?;
     ensure("a bounded read returns what fits", matches!(reply, Reply::Entry(Some(_))), reply)?;
     for number in [&b"007"[..], b"9223372036854775807", b"9223372036854775808", b"\xff"] {
@@ -68,7 +68,7 @@ pub(super) fn large_values(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 fn unreserved_value(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let len = 4 * FORMER_VALUE_BYTES_MAX;
     client.apply([put("large", vec![7; len])])?;
-    let get = ReadOp::GetUpTo { bucket: client.bucket.clone(), key: key("large"), bytes_max: 1 };
+    let get = ReadOp::Get { bucket: client.bucket.clone(), key: key("large"), bytes_max: 1 };
     let reply = client.succeeds(client.read(get))?;
     ensure("a bounded read tells the size", matches!(reply, Reply::TooLarge { bytes, .. } if bytes >= len), reply)
 }

@@ -4,7 +4,7 @@
 //! much faster, so they overtake each other. A datagram is lost if its receiver is down when it
 //! arrives.
 
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::sorted::{SortedMap, SortedSet};
 
 use super::{Datagram, Driver, Host, Net};
 use crate::plan::Plan;

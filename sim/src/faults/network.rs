@@ -6,7 +6,7 @@
 //! the receiver has restarted meanwhile.
 
 use bytes::Bytes;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use crate::driver::{Datagram, Net};
 use crate::faults::{Fault, Faults};

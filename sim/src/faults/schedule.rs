@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use drey_core::DiskSpace;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use crate::faults::disk_space::{AMPLE, DiskSpaceSchedule};
 use crate::faults::network::CLIENTS;

@@ -323,7 +323,7 @@ impl Node {
     pub fn divergent_keys(&self, group: GroupId) -> Vec<(BucketName, Bytes)> {
         let mut kept = Vec::new();
         let visited = visit_divergent_data(&self.store, group, &mut |bucket, entry| {
-            kept.push((bucket.clone(), entry.collection_part().map_or(entry.key, |part| part.summary_entry().key)))
+            kept.push((bucket.clone(), entry.collection_part().map_or(entry.key, |part| part.key.as_bytes().clone())))
         });
         visited.unwrap_or_default();
         kept

@@ -9,8 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use drey_core::ShardId;
-use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{Outline, VisitOutline, header_len};
+use drey_core::machine::outlines::header_len;
+use drey_core::sorted::SortedMap;
+use drey_core::store::outline::{Outline, VisitOutline};
 use drey_core::store::{MemoryStore, MemoryView, Read, Store, StoreError, WriteSet};
 
 use crate::faults::{Fault, Faults};

@@ -1,6 +1,6 @@
 //! Which features a seed combines, and the small sizes that it gives to core.
 
-use drey_core::internal::Knob;
+use drey_core::knobs::Knob;
 
 use super::Plan;
 use super::overrides::Feature;

@@ -342,7 +342,7 @@ impl Overrides {
     pub fn mutate(&self) -> Option<MutationGuard> {
         let number = self.mutation?;
         let bug = crate::search::planted_bugs::all_bugs().find(|bug| bug.number == number)?;
-        drey_core::internal::set_mutation(Some(bug.number));
+        drey_core::mutation::switch::set_mutation(Some(bug.number));
         Some(MutationGuard)
     }
 }

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use drey_core::internal::forged_message;
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
+use drey_core::raft::message::forged_message;
 use drey_core::system::{Founder, Members};
 use drey_core::wire::{Body, Envelope};
 use drey_core::{ClockReport, GroupId};

@@ -2,10 +2,10 @@
 //! replicas must find the difference, and all replicas must become equal again.
 
 use drey_core::GroupId;
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_core::operation::Operation;
 use drey_core::placement::group_of;
+use drey_core::sorted::IndirectSort;
 
 use super::PROGRESS_MS_MAX;
 use crate::checkers::Violation;

@@ -1,7 +1,7 @@
 //! A scenario in which a leader does not know that it was replaced, and is asked to read.
 
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::placement::group_of;
+use drey_core::sorted::IndirectSort;
 
 use super::PROGRESS_MS_MAX;
 use crate::checkers::Violation;

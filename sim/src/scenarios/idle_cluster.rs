@@ -1,8 +1,8 @@
 //! A scenario without faults or requests for a minute. Leadership must be spread evenly, and then
 //! stay where it is.
 
-use drey_core::internal::sorted::SortedMap;
 use drey_core::placement::{all_groups, shard_of};
+use drey_core::sorted::SortedMap;
 
 use crate::checkers::Violation;
 use crate::plan::Plan;

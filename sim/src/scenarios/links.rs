@@ -1,7 +1,7 @@
 //! Scenarios in which links fail in one direction, flap or fill up, while no node fails. They compare what each node says
 //! about its readiness with what it serves.
 
-use drey_core::internal::Knob;
+use drey_core::knobs::Knob;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Operation, Write};
 use drey_core::placement::all_groups;

@@ -1,7 +1,7 @@
 //! A scenario in which all members but one lose their stores.
 
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::placement::all_groups;
+use drey_core::sorted::IndirectSort;
 
 use super::{PROGRESS_MS_MAX, add_puts};
 use crate::checkers::Violation;

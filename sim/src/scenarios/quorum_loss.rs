@@ -1,8 +1,8 @@
 //! A scenario in which a quorum is lost for good.
 
 use drey_core::GroupId;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::placement::all_groups;
+use drey_core::sorted::SortedMap;
 
 use super::{PROGRESS_MS_MAX, add_puts};
 use crate::checkers::Violation;

@@ -2,15 +2,17 @@
 
 use std::sync::Arc;
 
-use drey_core::internal::Knob;
-use drey_core::internal::regions::{Fence, FenceVerdict, RegionChange};
+use drey_core::knobs::Knob;
 use drey_core::name::BucketName;
+use drey_core::operation::Write;
 use drey_core::operation::{Command, Operation};
 use drey_core::placement::all_groups;
+use drey_core::system::regions::RegionChange;
 use drey_core::system::{Members, Vote};
+use drey_core::wire::fence::{Fence, FenceVerdict};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::handshake::{Hello, Refusal, RefusalDuration};
-use drey_core::{ClusterId, Incarnation, LogIndex, NodeId, internal};
+use drey_core::{ClusterId, Incarnation, LogIndex, NodeId};
 
 use super::links::await_readiness;
 use super::quorum_loss::{await_agreement, continue_without};
@@ -104,7 +106,7 @@ fn primary(world: &World) -> String {
 
 /// Returns the operation that asks the system group for a change of the regions.
 pub(crate) fn region_request(change: RegionChange) -> Operation {
-    let write = internal::Write::ChangeRegions(Box::new(change)).into();
+    let write = Write::ChangeRegions(Box::new(change)).into();
     Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write })
 }
 

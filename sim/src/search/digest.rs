@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use crate::driver::DriverKind;
 use crate::run::run;

@@ -1,9 +1,9 @@
 //! Proves that the simulator finds bugs: plants each of [`all_bugs`], and runs seeds until
 //! one breaks the bug's invariant.
 
-use drey_core::internal::set_mutation;
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::mutation::Mutation;
+use drey_core::mutation::switch::set_mutation;
+use drey_core::sorted::IndirectSort;
 
 use crate::checkers::Violation;
 use crate::driver::DriverKind;

@@ -1,7 +1,7 @@
 //! The table of the seeds in which each kind of write was applied, and refused for each reason.
 
-use drey_core::internal::model::all_outcomes;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::model::all_outcomes;
+use drey_core::sorted::SortedMap;
 
 use super::pool;
 use crate::driver::DriverKind;

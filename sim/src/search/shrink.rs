@@ -2,7 +2,7 @@
 //! invariant is still broken. Each removal changes the random choices that follow, so each step is
 //! tried with the random choices of several seeds.
 
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 
 use crate::driver::DriverKind;
 use crate::plan::Plan;

@@ -4,7 +4,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use crate::driver::DriverKind;
 use crate::faults::{Fault, Faults};
@@ -26,11 +26,17 @@ const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("error", "Unauthenticated", NOT_OF_CORE),
     ("error", "Explained", NOT_OF_CORE),
     ("fault", "drill interrupted", "calm groups seldom change their leaders"),
-    ("request", "ChangesEnd", "only the shard itself sends it to its store"),
-    ("extended read", "Changes", "only the shard itself sends it to its store"),
-    ("extended read", "KeptReply", "only the shard itself sends it to its store"),
-    ("answer", "ChangesAwaited", "it never leaves the shard"),
+    ("read", "ChangesEnd", OF_THE_SHARD),
+    ("read", "StoredChanges", OF_THE_SHARD),
+    ("read", "KeptReply", OF_THE_SHARD),
+    ("answer", "ChangesAwaited", STAYS),
+    ("answer", "HistoryAwaited", STAYS),
+    ("answer", "ExpiryAwaited", STAYS),
+    ("answer", "ChangesOnDisk", STAYS),
+    ("answer", "KeptError", STAYS),
 ];
+const OF_THE_SHARD: &str = "only the shard itself sends it to its store";
+const STAYS: &str = "it never leaves the shard";
 const NOT_OF_CORE: &str = "only the parts around core return it";
 
 /// Totals of many runs.

@@ -1,6 +1,7 @@
 //! Short descriptions of what nodes and clients do.
 
 use bytes::Bytes;
+use drey_core::codec::Variants;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Condition, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::SYSTEM_GROUP;
@@ -98,6 +99,7 @@ pub fn command(command: &Command) -> String {
         Write::System(SystemWrite::CreateIdentity { identity, .. }) => format!("create identity {}", identity.name),
         Write::System(SystemWrite::RevokeIdentity { name }) => format!("revoke identity {name}"),
         Write::System(SystemWrite::Left { member, group }) => format!("left n{member} g{group}"),
+        _ => command.to_string(),
     }
 }
 
@@ -118,8 +120,8 @@ pub fn operation(operation: &Operation) -> String {
 
 fn read_op(read: &ReadOp) -> String {
     match read {
-        ReadOp::Get { key, .. } | ReadOp::GetUpTo { key, .. } => format!("get {}", name(key)),
-        ReadOp::GetMany { keys, .. } | ReadOp::GetManyUpTo { keys, .. } => {
+        ReadOp::Get { key, .. } => format!("get {}", name(key)),
+        ReadOp::GetMany { keys, .. } => {
             let keys: Vec<_> = keys.iter().map(name).collect();
             format!("get {}", keys.join(", "))
         }
@@ -129,8 +131,9 @@ fn read_op(read: &ReadOp) -> String {
         ReadOp::ListBuckets { .. } => "list buckets".to_owned(),
         ReadOp::DescribeBucket { bucket } => format!("describe {bucket}"),
         ReadOp::Members => "members".to_owned(),
-        ReadOp::Changes(read) => format!("changes from {}", read.from.unwrap_or_default()),
+        ReadOp::Changes { read, .. } => format!("changes from {}", read.from.unwrap_or_default()),
         ReadOp::ChangesEnd => "end of a watch".to_owned(),
+        read => read.variant_name().to_owned(),
     }
 }
 
@@ -167,6 +170,8 @@ pub fn answer(answer: &Result<Reply, Error>) -> String {
         Reply::ChangesAwaited { next } => format!("waits for v{next}"),
         Reply::Buckets(buckets) => format!("{} buckets", buckets.len()),
         Reply::Created { .. } | Reply::Dropped { .. } | Reply::Status(_) | Reply::Done => "ok".to_owned(),
+        Reply::Task(reply) => word(reply),
+        reply => reply.variant_name().to_owned(),
     }
 }
 

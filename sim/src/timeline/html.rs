@@ -4,7 +4,7 @@
 use std::fmt::Write as _;
 
 use drey_core::GroupId;
-use drey_core::internal::sorted::{IndirectSort, SortedMap};
+use drey_core::sorted::{IndirectSort, SortedMap};
 
 use super::{Event, EventKind, Filter, MessageId, Topic, table};
 use crate::run::Report;

@@ -5,7 +5,7 @@
 #[cfg(feature = "mutations")]
 use std::collections::BTreeMap;
 
-use drey_core::internal::model::Tally;
+use drey_core::model::Tally;
 #[cfg(feature = "mutations")]
 use drey_core::mutation::{Mutation, Reached};
 use drey_core::operation::{Command, Operation, ReadOp, Reply, Request, Write};
@@ -143,28 +143,8 @@ kinds! {
     }
     /// Requests of clients.
     Requests of Operation {
-        CreateBucket = Operation::Write(Command { write: Write::CreateBucket { .. }, .. }),
-        DropBucket = Operation::Write(Command { write: Write::DropBucket { .. }, .. }),
-        RenameBucket = Operation::Write(Command { write: Write::RenameBucket { .. }, .. }),
-        SkipVersions = Operation::Write(Command { write: Write::SkipVersions { .. }, .. }),
-        Put = Operation::Write(Command { write: Write::Put { .. }, .. }),
-        Delete = Operation::Write(Command { write: Write::Delete { .. }, .. }),
-        Expire = Operation::Write(Command { write: Write::Expire { .. }, .. }),
-        DeleteRange = Operation::Write(Command { write: Write::DeleteRange { .. }, .. }),
-        Txn = Operation::Write(Command { write: Write::Txn { .. }, .. }),
-        OpenSession = Operation::Write(Command { write: Write::OpenSession, .. }),
-        Batch = Operation::Write(Command { write: Write::Batch { .. }, .. }),
-        System = Operation::Write(Command { write: Write::System(_), .. }),
-        Get = Operation::Read(_, _, ReadOp::Get { .. } | ReadOp::GetUpTo { .. }),
-        GetMany = Operation::Read(_, _, ReadOp::GetMany { .. } | ReadOp::GetManyUpTo { .. }),
-        Scan = Operation::Read(_, _, ReadOp::Scan { .. }),
-        ScanNext = Operation::Read(_, _, ReadOp::ScanNext { .. }),
-        ScanEnd = Operation::Read(_, _, ReadOp::ScanEnd { .. }),
-        ListBuckets = Operation::Read(_, _, ReadOp::ListBuckets { .. }),
-        DescribeBucket = Operation::Read(_, _, ReadOp::DescribeBucket { .. }),
-        Members = Operation::Read(_, _, ReadOp::Members),
-        Changes = Operation::Read(_, _, ReadOp::Changes(_)),
-        ChangesEnd = Operation::Read(_, _, ReadOp::ChangesEnd),
+        Write = Operation::Write(_),
+        Read = Operation::Read(..),
         Transfer = Operation::Transfer(..),
         Status = Operation::Status,
         PauseWrites = Operation::PauseWrites(_),

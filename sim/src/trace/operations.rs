@@ -2,15 +2,15 @@
 //! a new kind is reported as missing until a workload has it.
 
 use drey_core::Error;
+use drey_core::codec::Variants;
 use drey_core::collection::Kind;
-use drey_core::internal::Variants;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::machine::entry::EntryCommands;
 use drey_core::operation::keyspace::{EventsEnd, ImportStep, KeyspaceRead, KeyspaceWrite, Outcome, Refusal, SortField};
 use drey_core::operation::{
-    BatchOp, Branch, ChangeKind, Comparison, Condition, ExtendedRead, ExtendedReply, ExtendedWrite, Moment, Operand,
-    ReadOp, Relation, Reply, Transaction, TransactionOp, TransactionResult, Write,
+    BatchOp, Branch, ChangeKind, Comparison, Condition, Moment, Operand, ReadOp, Relation, Reply, Transaction,
+    TransactionOp, TransactionResult, Write,
 };
+use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::Committed;
 use drey_core::system::SystemWrite;
 
@@ -50,9 +50,9 @@ macro_rules! categories {
 }
 
 categories! {
-    ExtendedWrite = "extended write",
-    ExtendedRead = "extended read",
-    ExtendedReply = "extended answer",
+    Write = "write",
+    ReadOp = "read",
+    Reply = "answer",
     KeyspaceWrite = "keyspace write",
     KeyspaceRead = "keyspace read",
     Outcome = "keyspace outcome",
@@ -72,10 +72,6 @@ categories! {
     ;
     BatchOp = "batch step" { Put, Delete, Get, Increment, Append, Replace, Expire, DeleteRange },
     SystemWrite = "system write" { Join, GiveVote, Move, Leave, Left, RaiseFormat, CreateIdentity, RevokeIdentity },
-    Reply = "answer" {
-        Put, Delete, Batch, Txn, Expire, DeleteRange, Created, Dropped, SessionOpened, Members, Entry, TooLarge,
-        Entries, Page, Buckets, Status, Changes, ChangesForgotten, ChangesAwaited, Done
-    },
 }
 
 /// The counts, by category and kind.
@@ -96,6 +92,7 @@ impl Operations {
     }
 
     fn write(&mut self, write: &Write) {
+        self.count(write);
         match write {
             Write::Batch { ops } => ops.iter().for_each(|op| self.count(op)),
             Write::Txn { compare, success, failure } => {
@@ -103,15 +100,12 @@ impl Operations {
                 success.iter().chain(failure).for_each(|op| self.count(op));
             }
             Write::System(write) => self.count(write),
-            _ => {}
-        }
-        let Some(Ok(write)) = write.extended() else { return };
-        self.count(&write);
-        match &write {
-            ExtendedWrite::Compact { to } => self.count(to),
-            ExtendedWrite::Transaction(transaction) => self.transaction(transaction),
-            ExtendedWrite::Load { parts, .. } => parts.iter().for_each(|part| self.count(&part.summary.kind)),
-            ExtendedWrite::Keyspace(write) => {
+            Write::Compact { to } => self.count(to),
+            Write::Transaction(transaction) => self.transaction(transaction),
+            Write::Load { parts, .. } => {
+                parts.decode().into_iter().flatten().for_each(|part| self.count(&part.summary.kind))
+            }
+            Write::Keyspace(write) => {
                 self.count(write);
                 match write {
                     KeyspaceWrite::Import { step, .. } => self.count(step),
@@ -124,11 +118,10 @@ impl Operations {
     }
 
     pub(super) fn read(&mut self, read: &ReadOp) {
-        let Some(Ok(read)) = read.extended() else { return };
-        self.count(&read);
-        match &read {
-            ExtendedRead::GetAt { at, .. } | ExtendedRead::ScanAt { at, .. } => self.count(at),
-            ExtendedRead::Keyspace(read) => self.count(read),
+        self.count(read);
+        match read {
+            ReadOp::GetAt { at, .. } | ReadOp::ScanAt { at, .. } => self.count(at),
+            ReadOp::Keyspace { read, .. } => self.count(&**read),
             _ => {}
         }
     }
@@ -157,14 +150,10 @@ impl Operations {
             Err(error) => return Refusal::of(error).iter().for_each(|refusal| self.count(refusal)),
         };
         self.count(reply);
-        if let Reply::Changes(found) = reply {
-            found.changes.iter().for_each(|change| self.count(&change.kind));
-        }
-        let Some(reply) = reply.extended() else { return };
-        self.count(&reply);
-        match &reply {
-            ExtendedReply::Transaction { branch, .. } => self.branch(branch),
-            ExtendedReply::Keyspace { outcome, .. } => {
+        match reply {
+            Reply::Changes(found) => found.changes.iter().for_each(|change| self.count(&change.kind)),
+            Reply::Transaction { branch, .. } => self.branch(branch),
+            Reply::Keyspace { outcome, .. } => {
                 self.count(outcome);
                 match outcome {
                     Outcome::Branch(branch) => self.branch(branch),

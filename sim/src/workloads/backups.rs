@@ -11,10 +11,10 @@ use bytes::Bytes;
 use drey_core::archive::{
     ArchivedBucket, Reader, Record, Source, Writer, last_possible_version, restoring_batches, unfinished_names,
 };
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
+use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, Version};
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
@@ -139,7 +139,7 @@ impl Backups {
             default_ttl_ms: None,
             max_bytes: None,
         };
-        let blocks = [start, writer.bucket(&bucket), writer.entries(context.ms, entries), writer.end_bucket()];
+        let blocks = [start, writer.bucket(&bucket), writer.page(context.ms, entries), writer.end_bucket()];
         let bytes = [blocks.concat(), writer.end().to_vec()].concat();
         Ok(Archive {
             bytes,

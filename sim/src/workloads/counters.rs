@@ -122,7 +122,7 @@ impl Counters {
 
     fn get(&self, counter: usize) -> Operation {
         let (bucket, key) = self.keys[counter].clone();
-        Operation::Read(self.group(counter), ReadMode::Linearizable, ReadOp::Get { bucket, key })
+        Operation::Read(self.group(counter), ReadMode::Linearizable, ReadOp::get(bucket, key))
     }
 
     fn write(&self, counter: usize, id: Option<WriteId>, write: impl Fn(Key) -> Write) -> Operation {
@@ -250,8 +250,8 @@ fn added(method: Method, by: u64, sum: Option<u64>, reply: &Reply) -> Option<Cou
         _ => None,
     };
     match (method, reply) {
-        (Method::Task, Reply::Entry(entry)) if by == 0 => Some(Counted::Read(sum_of(entry.as_ref())?.0)),
-        (Method::Task, Reply::Entry(entry)) => Some(Counted::Made(sum_of(entry.as_ref())?.0)),
+        (Method::Task, Reply::Task(sum)) if by == 0 => Some(Counted::Read(str::from_utf8(sum).ok()?.parse().ok()?)),
+        (Method::Task, Reply::Task(sum)) => Some(Counted::Made(str::from_utf8(sum).ok()?.parse().ok()?)),
         (Method::Increment | Method::Repeated, Reply::Batch { results, .. }) => made(results),
         (Method::PutIfVersion, Reply::Put { applied: true, .. }) => Some(Counted::Made(sum? + by)),
         (Method::PutIfVersion, Reply::Put { applied: false, .. }) => Some(Counted::Nothing),

@@ -1,10 +1,10 @@
 //! A workload that creates and revokes identities. There must always be an administrator with a
 //! token that does not expire, so that somebody can administer the cluster.
 
-use drey_core::internal;
-use drey_core::internal::access::{AccessChange, Role};
 use drey_core::name::BucketName;
+use drey_core::operation::Write;
 use drey_core::operation::{Command, Operation, Reply};
+use drey_core::system::access::{AccessChange, Role};
 use drey_core::system::{Identity, Members, SystemWrite};
 
 use super::programs::within_plan;
@@ -68,7 +68,7 @@ impl Workload for Identities {
             self.roles += 1;
             let mut change = AccessChange::default();
             change.put(&Default::default(), Role { name: format!("role-{}", self.roles), grants: Vec::new() });
-            let write = internal::Write::ChangeAccess(change.into()).into();
+            let write = Write::ChangeAccess(change.into()).into();
             return Some(Request::any(Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write })));
         }
         let (identity, is_created) = (self.draw(), self.rng.chance(500));

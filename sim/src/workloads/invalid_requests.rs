@@ -106,7 +106,7 @@ impl InvalidRequests {
             Defect::NoTimeToLive => put(key, rejected_value, Some(0)),
             Defect::TooManyKeys => {
                 let keys = vec![key; GET_MANY_KEYS_MAX + 1];
-                return self.read(bucket.clone(), ReadOp::GetMany { bucket, keys });
+                return self.read(bucket.clone(), ReadOp::get_many(bucket, keys));
             }
             Defect::BadId => {
                 id = Some(WriteId { session: 1, sequence: 1, first_unacked: 2 });
@@ -123,7 +123,7 @@ impl InvalidRequests {
                 put(key, rejected_value, None)
             }
             Defect::NoBucketToRead => {
-                return self.read(missing_bucket(), ReadOp::Get { bucket: missing_bucket(), key });
+                return self.read(missing_bucket(), ReadOp::get(missing_bucket(), key));
             }
             Defect::NoView => {
                 let op = ReadOp::ScanNext { view: ViewId::here(u64::MAX) };

@@ -76,7 +76,7 @@ impl Journal {
 
     fn get(&self) -> Operation {
         let (bucket, key) = (self.bucket.clone(), self.key.clone());
-        Operation::Read(self.group, ReadMode::Linearizable, ReadOp::Get { bucket, key })
+        Operation::Read(self.group, ReadMode::Linearizable, ReadOp::get(bucket, key))
     }
 
     /// Appends an entry, in a batch or in a transaction.

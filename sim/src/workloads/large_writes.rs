@@ -3,11 +3,11 @@
 //! value that it reads is of one write.
 
 use bytes::Bytes;
-use drey_core::internal::small_limits::BATCH_BYTES_MAX;
 use drey_core::limits::FORMER_VALUE_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
+use drey_core::small_limits::BATCH_BYTES_MAX;
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
@@ -98,7 +98,7 @@ impl Workload for LargeWrites {
         if own.written > 0 && self.rng.chance(400) {
             own.asked = Some(Step::Read);
             let group = group_of(&bucket, self.groups);
-            let read = ReadOp::Get { bucket, key: self.rng.pick(&own.keys).clone() };
+            let read = ReadOp::get(bucket, self.rng.pick(&own.keys).clone());
             return Some(Request::any(Operation::Read(group, ReadMode::Linearizable, read)));
         }
         own.written += 1;

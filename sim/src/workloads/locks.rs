@@ -8,10 +8,10 @@
 //! it.
 
 use drey_core::GroupId;
-use drey_core::internal::sorted::SortedSet;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Condition, Entry, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
+use drey_core::sorted::SortedSet;
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::{Violation, locks};
@@ -126,7 +126,7 @@ impl Locks {
 
     fn get(&self, lock: usize) -> Operation {
         let (bucket, key) = self.keys[lock].clone();
-        Operation::Read(self.group(lock), ReadMode::Linearizable, ReadOp::Get { bucket, key })
+        Operation::Read(self.group(lock), ReadMode::Linearizable, ReadOp::get(bucket, key))
     }
 
     fn take(&self, lock: usize, token: u64) -> Operation {

@@ -7,10 +7,10 @@
 //! and uses another one instead.
 
 use bytes::Bytes;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Entry, OpResult, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
+use drey_core::sorted::SortedMap;
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
@@ -119,7 +119,7 @@ impl OwnedBuckets {
         let read = |read| Operation::Read(group_of(&bucket, self.groups), ReadMode::Linearizable, read);
         let range = KeyRange::default();
         let write = match step {
-            Step::Read(key) => return read(ReadOp::Get { bucket: bucket.clone(), key: named(*key) }),
+            Step::Read(key) => return read(ReadOp::get(bucket.clone(), named(*key))),
             Step::Scan => {
                 let scan = ReadOp::Scan { bucket: bucket.clone(), range, limit: 0, reverse: false, keys_only: false };
                 return read(scan);
@@ -382,7 +382,7 @@ mod tests {
     use super::*;
 
     fn entry(value: &str, version: u64, ttl_ms: Option<u64>) -> Entry {
-        Entry { key: named(1).as_bytes().clone(), value: value.to_owned().into(), version: Version(version), ttl_ms }
+        Entry::plain(named(1).as_bytes().clone(), value.to_owned().into(), Version(version), ttl_ms)
     }
 
     /// It knows of one key, which was written between 0 and 100 ms for a second.

@@ -173,8 +173,8 @@ pub(crate) fn outcome(result: Result<Bytes, Stop>, view: &mut Overlay) -> Outcom
 
 /// Returns the difference that a task has found.
 pub(crate) fn difference(answer: Answer<'_>) -> Option<String> {
-    let Answer::Reply(Reply::Entry(Some(reply))) = answer else { return None };
-    reply.value.strip_prefix(DIFFERS).map(|seen| String::from_utf8_lossy(seen).into_owned())
+    let Answer::Reply(Reply::Task(reply)) = answer else { return None };
+    reply.strip_prefix(DIFFERS).map(|seen| String::from_utf8_lossy(seen).into_owned())
 }
 
 /// Treats as refusals the errors that the plan of a seed can cause: its members can be older or

@@ -6,14 +6,13 @@
 //! empty the lists, also those of a full bucket.
 
 use bytes::{Buf, Bytes};
-use drey_core::collection::internal::Returned;
+use drey_core::collection::operation::Returned;
 use drey_core::collection::stream::Id;
 use drey_core::collection::{Collection, Kind};
-use drey_core::executor::internal::TaskView;
-use drey_core::executor::{Overlay, Task, ViewPages, Waiter};
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::executor::{Overlay, Task, TaskView, ViewPages, Waiter};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Condition, Operation, Reply, Write};
+use drey_core::sorted::{SortedMap, SortedSet};
 
 use super::collections::operations::{self, IS_INDEXED};
 use super::programs::{Program, Stop, Verb, difference, key, within_plan};
@@ -276,16 +275,16 @@ impl Workload for Queues {
             return Err(Violation::new(ONCE, seen));
         }
         match (std::mem::take(&mut self.states[client]), within_plan(answer)) {
-            (State::Popping(place, _), Answer::Reply(Reply::Entry(Some(reply)))) => {
-                self.popped(client, place, &reply.value, now)?;
+            (State::Popping(place, _), Answer::Reply(Reply::Task(reply))) => {
+                self.popped(client, place, reply, now)?;
             }
-            (State::PoppingOperation, Answer::Reply(Reply::Entry(Some(reply)))) => {
-                if let Some(Returned::Element(Some(mut element))) = operations::returned(&reply.value).pop() {
+            (State::PoppingOperation, Answer::Reply(Reply::Task(reply))) => {
+                if let Some(Returned::Element(Some(mut element))) = operations::returned(reply).pop() {
                     self.take(client, element.get_u64(), now)?;
                 }
             }
-            (State::PushingOperation(element), Answer::Reply(Reply::Entry(Some(reply)))) => {
-                match &operations::returned(&reply.value)[..] {
+            (State::PushingOperation(element), Answer::Reply(Reply::Task(reply))) => {
+                match &operations::returned(reply)[..] {
                     [] => _ = self.pushed.remove(&element),
                     returned => {
                         ensure(operations::is_first_push(element, returned), ONCE, || {

@@ -3,10 +3,9 @@
 
 use drey_core::GroupId;
 use drey_core::archive::unfinished_names;
-use drey_core::internal::model::Tally;
-use drey_core::internal::{Command, Write};
+use drey_core::model::Tally;
 use drey_core::name::BucketName;
-use drey_core::operation::Operation;
+use drey_core::operation::{Command, Operation, Write};
 use drey_core::placement::{SYSTEM_GROUP, group_of};
 use drey_core::system::SystemWrite;
 

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use drey_core::name::BucketName;
-use drey_core::operation::{Command, ExtendedRead, ExtendedWrite, Operation, Page, ReadMode, Reply, Write};
+use drey_core::operation::{Command, Operation, Page, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 use drey_core::{Error, Version};
 
@@ -89,7 +89,7 @@ impl Restores {
             Step::Idle | Step::Reading(_) => None,
             Step::Exporting(pages) => {
                 let (group, export) =
-                    (group_of(&self.source, self.groups), ExtendedRead::Export.of(self.source.clone()));
+                    (group_of(&self.source, self.groups), ReadOp::Export { bucket: self.source.clone() });
                 pages.next(group).or(Some(Request::any(Operation::Read(group, ReadMode::Linearizable, export))))
             }
             Step::Writing(writes) => writes.front().cloned().map(write),
@@ -126,7 +126,7 @@ impl Restores {
 fn replay(export: Page) -> VecDeque<Write> {
     let create = Write::CreateBucket { default_ttl_ms: None, max_bytes: None, if_not_exists: true, created_ms: 1 };
     let parts = (0..).zip(export.entries.iter().filter_map(|entry| entry.history_part().cloned()));
-    let parts = parts.map(|(part, steps)| ExtendedWrite::Replay { part, steps, is_copy: false });
-    let parts = parts.map(|write| write.into_write().expect("exported parts can be replayed"));
+    let parts = parts.map(|(part, steps)| Write::Replay { part, steps, is_copy: false });
+    let parts = parts.map(|write| write.checked().expect("exported parts can be replayed"));
     [Write::SkipVersions { last: export.version }, create].into_iter().chain(parts).collect()
 }

@@ -9,11 +9,11 @@
 //! which then must not continue.
 
 use bytes::Bytes;
-use drey_core::internal::sorted::{IndirectSort, SortedSet};
 use drey_core::limits::VIEW_IDLE_MS_MAX;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Operation, Page, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
+use drey_core::sorted::{IndirectSort, SortedSet};
 use drey_core::{Error, GroupId, NodeId, ViewId};
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};

@@ -180,7 +180,7 @@ impl TtlKeys {
             KeyOperation::Expire { ttl_ms } => Write::Expire { key, ttl_ms, condition: None },
             KeyOperation::Read => {
                 let group = group_of(&bucket, self.groups);
-                return Operation::Read(group, ReadMode::Linearizable, ReadOp::Get { bucket, key });
+                return Operation::Read(group, ReadMode::Linearizable, ReadOp::get(bucket, key));
             }
         };
         Operation::Write(Command { bucket, id: None, write })

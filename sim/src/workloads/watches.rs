@@ -7,10 +7,10 @@
 
 use bytes::Bytes;
 use drey_core::collection::Summary;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{Change, ChangeKind, Changes, ChangesRead, Entry, Operation, Page, ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
+use drey_core::sorted::SortedMap;
 use drey_core::{Error, GroupId, Version};
 
 use super::{
@@ -205,7 +205,7 @@ impl Workload for Watches {
             return Some(Request::any(Operation::Read(group, ReadMode::Linearizable, scan)));
         }
         let read = ChangesRead { bucket, range, from: watcher.next, waits, with_previous, bytes_max };
-        let operation = Operation::Read(group, ReadMode::Local, ReadOp::Changes(Box::new(read)));
+        let operation = Operation::Read(group, ReadMode::Local, ReadOp::changes(Box::new(read)));
         Some(Request { operation, host: Some(watcher.host) })
     }
 

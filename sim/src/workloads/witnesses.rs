@@ -9,10 +9,9 @@
 //! applied without the one on whose effects it has run.
 
 use bytes::Bytes;
-use drey_core::executor::Overlay;
-use drey_core::executor::internal::TaskView;
+use drey_core::executor::{Overlay, TaskView};
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{BatchOp, Command, ExtendedWrite, OpResult, Operation, Reply, Write};
+use drey_core::operation::{BatchOp, Command, OpResult, Operation, Reply, Write};
 use drey_core::{Error, Version};
 
 use super::programs::{Program, Stop, Verb, key, within_plan};
@@ -95,16 +94,16 @@ impl Interpreter {
         let (rng, seen) = (&mut Rng::new(number), key_of("seen", number as usize % KEYS));
         let read = self.reads.pick(rng);
         if read == Read::AmongFleeting {
-            (0..FLEETING_KEYS).try_for_each(|number| view.get(&key_of("fleeting", number)).map(drop))?;
+            (0..FLEETING_KEYS).try_for_each(|number| view.entry(&key_of("fleeting", number)).map(drop))?;
         }
         if read == Read::WithNote {
             compare_versions(view, &key_of("note", rng.below(KEYS as u64)))?;
         }
         let version = match read {
-            Read::Get | Read::AmongFleeting | Read::WithNote => view.get(&seen)?.map(|entry| entry.version),
+            Read::Get | Read::AmongFleeting | Read::WithNote => view.entry(&seen)?.map(|entry| entry.version),
             Read::Version => Some(view.current_version(&seen)?),
             Read::Scan => {
-                view.scan(&KeyRange::of_key(seen.as_bytes().clone()), 1, true)?.pop().map(|entry| entry.version)
+                view.entries(&KeyRange::of_key(seen.as_bytes().clone()), 1, true)?.pop().map(|entry| entry.version)
             }
         };
         let text = Bytes::from(version.unwrap_or_default().0.to_string());
@@ -128,7 +127,7 @@ impl Interpreter {
 fn count(view: &mut Overlay, part: usize) -> Result<(), Stop> {
     let mut counts = [0; KEYS + 1];
     for (place, count) in counts.iter_mut().enumerate() {
-        *count = view.get(&key_of("count", place))?.and_then(|entry| number_of(&entry.value)).unwrap_or_default();
+        *count = view.entry(&key_of("count", place))?.and_then(|entry| number_of(&entry.value)).unwrap_or_default();
     }
     if counts[..KEYS].iter().sum::<u64>() != counts[KEYS] {
         return Err(Error::invalid(format!("{LINKED}: {counts:?}")).into());
@@ -141,7 +140,7 @@ fn count(view: &mut Overlay, part: usize) -> Result<(), Stop> {
 
 /// Reads the version of a key twice, and then its entry.
 fn compare_versions(view: &mut Overlay, key: &Key) -> Result<(), Stop> {
-    let (versions, entry) = ([view.current_version(key)?, view.current_version(key)?], view.get(key)?);
+    let (versions, entry) = ([view.current_version(key)?, view.current_version(key)?], view.entry(key)?);
     match versions == [entry.map_or(Version(0), |entry| entry.version); 2] {
         true => Ok(()),
         false => Err(Error::invalid(format!("{entry:?} does not have the versions {versions:?}")).into()),
@@ -191,9 +190,8 @@ impl Witnesses {
         if self.rng.chance(700) {
             return Write::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms };
         }
-        let write =
-            ExtendedWrite::CreateBucket { default_ttl_ms, max_bytes, if_not_exists, created_ms, keep_ms: 1_000 };
-        write.into_write().expect("a valid write")
+        let write = Write::CreateWithHistory { default_ttl_ms, max_bytes, if_not_exists, created_ms, keep_ms: 1_000 };
+        write.checked().expect("a valid write")
     }
 
     fn write(&mut self) -> (Asked, Write) {
@@ -265,7 +263,7 @@ impl Workload for Witnesses {
                 self.acknowledged = if number == 0 { *version } else { self.acknowledged };
                 Some(version.0)
             }
-            (Asked::Task(_), Answer::Reply(Reply::Entry(Some(reply)))) => number_of(&reply.value),
+            (Asked::Task(_), Answer::Reply(Reply::Task(reply))) => number_of(reply),
             (Asked::Task(_), Answer::Error(Error::InvalidArgument(why))) => {
                 ensure(!why.starts_with(LINKED), LINKED, || why.clone())?;
                 why.as_bytes().strip_prefix(FAILS).and_then(number_of)
@@ -296,7 +294,7 @@ mod tests {
     #[test]
     fn a_note_about_an_earlier_version_is_found() {
         let found = |value: &'static str| OpResult {
-            entry: Some(Entry { key: "k".into(), value: value.into(), version: Version(7), ttl_ms: None }),
+            entry: Some(Entry::plain("k".into(), value.into(), Version(7), None)),
             ..OpResult::default()
         };
         assert_eq!(check_note(0, &[found(""), found("7")]), Ok(()));

@@ -1,8 +1,8 @@
 //! Carries out the operator's membership changes: nodes that join, members that leave, and lost
 //! disks.
 
-use drey_core::internal::sorted::SortedSet;
 use drey_core::operation::{Command, Operation};
+use drey_core::sorted::SortedSet;
 use drey_core::system::{SystemWrite, Vote};
 use drey_core::{GroupId, Incarnation, NodeId};
 

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use drey_core::internal::sorted::SortedSet;
 use drey_core::placement::SYSTEM_GROUP;
+use drey_core::sorted::SortedSet;
 use drey_core::{DiskSpace, GroupId, NodeId};
 
 use crate::checkers::clock_offsets::ClockOffsets;

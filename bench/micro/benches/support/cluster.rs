@@ -74,12 +74,12 @@ impl Cluster {
         let mut nodes: Vec<Node> = (1..=size).map(|number| Node::new(number, size, now)).collect();
         for (own, node) in nodes.iter_mut().enumerate() {
             let peers = (0..size as usize).filter(|peer| *peer != own);
-            peers.for_each(|peer| node.inbox.push(Input::PeerUp(NodeId(peer as u64 + 1), FORMAT)));
+            peers.for_each(|peer| node.inbox.add(Input::PeerUp(NodeId(peer as u64 + 1), FORMAT)));
         }
         let mut cluster = Cluster { nodes, leader: 0, now, puts: 0 };
         loop {
             cluster.now.mono_ms += 100;
-            cluster.nodes.iter_mut().for_each(|node| node.inbox.push(Input::Tick));
+            cluster.nodes.iter_mut().for_each(|node| node.inbox.add(Input::Tick));
             while cluster.pass() {}
             if let Some(leader) = cluster.nodes.iter().position(|node| node.effects.leads) {
                 cluster.leader = leader;
@@ -96,7 +96,7 @@ impl Cluster {
         for _ in 0..count {
             self.puts += 1;
             let request = Request { deadline_ms: u64::MAX, operation: Operation::Write(put(self.puts)) };
-            leader.inbox.request(RequestId(self.puts), request).expect("there is room");
+            leader.inbox.add_request(RequestId(self.puts), request).expect("there is room");
         }
         while self.pass() {}
         assert_eq!(self.nodes[self.leader].effects.answered, answered, "every put was answered");
@@ -146,9 +146,9 @@ impl Node {
 
     fn turn(&mut self, now: Tick) {
         turn(&mut self.shard, now, &mut self.inbox, &mut self.out, &mut self.effects);
-        self.effects.completed.drain(..).for_each(|completed| self.inbox.push(completed));
+        self.effects.completed.drain(..).for_each(|completed| self.inbox.add(completed));
         for job in self.effects.jobs.drain(..) {
-            self.inbox.push(Input::Storage(self.worker.run(job)));
+            self.inbox.add(Input::Storage(self.worker.perform(job)));
         }
     }
 
@@ -164,7 +164,8 @@ impl Node {
     }
 
     fn receive(&mut self, from: usize, bytes: Vec<u8>) {
-        let envelopes = self.readers[from].read(bytes.into()).expect("a whole frame").expect("a new one");
-        envelopes.into_iter().for_each(|envelope| self.inbox.push(Input::Message(NodeId(from as u64 + 1), envelope)));
+        let envelopes =
+            self.readers[from].receive(bytes.into(), &mut Vec::new()).expect("a whole frame").expect("a new one");
+        envelopes.into_iter().for_each(|envelope| self.inbox.add(Input::Message(NodeId(from as u64 + 1), envelope)));
     }
 }

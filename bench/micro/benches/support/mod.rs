@@ -1,7 +1,6 @@
 //! Shared parts of the benchmarks: the puts that they send, and a cluster without disks and
 //! sockets.
 #![allow(dead_code, reason = "each benchmark uses a part")]
-#![allow(deprecated, reason = "the benchmarks send the released operations")]
 
 pub(crate) mod cluster;
 

@@ -13,7 +13,7 @@ const VERSION_1: &[u8] = include_bytes!("version-1.archive");
 type Sample = (Source, Vec<(ArchivedBucket, Vec<Vec<Entry>>)>);
 
 fn entry(key: impl Into<Bytes>, value: impl Into<Bytes>, version: u64, ttl_ms: Option<u64>) -> Entry {
-    Entry { key: key.into(), value: value.into(), version: Version(version), ttl_ms }
+    Entry::plain(key.into(), value.into(), Version(version), ttl_ms)
 }
 
 fn bucket(name: &'static str, default_ttl_ms: Option<u64>, max_bytes: Option<u64>) -> ArchivedBucket {
@@ -40,7 +40,7 @@ fn write((source, buckets): &Sample) -> Vec<Bytes> {
     let mut blocks = vec![start];
     for (bucket, pages) in buckets {
         blocks.push(writer.bucket(bucket));
-        blocks.extend(pages.iter().map(|entries| writer.entries(source.written_ms, entries)));
+        blocks.extend(pages.iter().map(|entries| writer.page(source.written_ms, entries)));
         blocks.push(writer.end_bucket());
     }
     blocks.push(writer.end());
@@ -74,7 +74,7 @@ fn records((source, buckets): Sample) -> Vec<Record> {
 fn a_reader_of_records_does_not_lose_a_collection_silently() {
     use crate::collection::{Kind, Part};
     let part = Part::new(crate::name::Key::new("jobs").unwrap(), Kind::List, vec![vec!["one".into()]]);
-    let archive = write(&(sample().0, vec![(bucket("default", None, None), vec![vec![part.to_entry()]])]));
+    let archive = write(&(sample().0, vec![(bucket("default", None, None), vec![vec![Entry::of_elements(&part)]])]));
     assert!(matches!(read(&archive.concat()), Err(ArchiveError::Newer(_))));
 }
 

@@ -7,7 +7,7 @@ use super::{Overlay, Pending};
 use crate::disk_space::write_bytes_max;
 use crate::executor::source::ViewHead;
 use crate::name::Key;
-use crate::operation::typed::Entry;
+use crate::operation::Entry;
 use crate::wire::format::FORMAT_WITH_COLLECTIONS;
 
 /// A bucket that has reached its maximum size.

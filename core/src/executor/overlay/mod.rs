@@ -28,8 +28,7 @@ use crate::machine::deletions::{Deleted, DeletedKey, TaskPosition};
 use crate::machine::rounds::links::OF_PREDECESSOR;
 use crate::name::{Key, KeyRange};
 use crate::operation::replication::Token;
-use crate::operation::typed::{Content, Entry};
-use crate::operation::{BatchOp, Condition, Owner};
+use crate::operation::{BatchOp, Condition, Content, Entry, Owner};
 use crate::system::access::BucketRights;
 use bound::FullBucket;
 use limits::{Savepoint, TaskView};
@@ -107,8 +106,6 @@ pub struct Overlay {
     has_trespassed: bool,
     /// About the memory of the collections that it has changed, without their edits.
     head_bytes: usize,
-    /// The entry to which [`Overlay::get`] has returned a reference.
-    pub(crate) lent: Option<crate::released::Entry>,
 }
 
 /// A pending write of a key.
@@ -353,6 +350,7 @@ impl Overlay {
     }
 
     /// Adds entries as they are in the bucket.
+    #[cfg(test)]
     pub(crate) fn add_entries(&mut self, keys: Vec<Key>, entries: Vec<Option<Entry>>) {
         self.read.extend(keys.into_iter().zip(entries));
     }
@@ -501,7 +499,7 @@ mod tests {
     fn each_changed_key_gets_one_write_that_keeps_its_other_properties() {
         let mut overlay = overlay();
         overlay.replace(&key("a"), "2".into()).unwrap();
-        assert_eq!(overlay.get(&key("a")).unwrap().unwrap().ttl_ms, Some(500));
+        assert_eq!(overlay.entry(&key("a")).unwrap().unwrap().ttl_ms, Some(500));
         assert_eq!(overlay.expire(&key("b"), Some(9)), Ok(true));
         overlay.replace(&key("c"), "new".into()).unwrap();
         assert_eq!(overlay.delete(&key("c")), Ok(true));
@@ -538,7 +536,7 @@ mod tests {
     #[test]
     fn keys_that_were_not_read_are_reported() {
         let mut overlay = overlay();
-        assert_eq!(overlay.get(&key("x")), Err(Unread));
+        assert_eq!(overlay.entry(&key("x")), Err(Unread));
         assert_eq!(overlay.delete(&key("y")), Err(Unread));
         assert_eq!(overlay.take_unread(), [key("x"), key("y")]);
     }

@@ -23,7 +23,7 @@ use crate::machine::apply::Answer;
 use crate::machine::rounds::links::Link;
 use crate::mutation::ExtraMutation;
 use crate::name::BucketName;
-use crate::operation::typed::{Command, Reply, Write};
+use crate::operation::{Command, Reply, Write};
 use crate::sorted::SortedMap;
 use crate::types::{LogIndex, Term, Version};
 

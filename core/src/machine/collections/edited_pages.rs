@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::collection::Pages;
 use crate::collection::head::Head;
-use crate::collection::internal::SpillSpace;
+use crate::collection::spill::SpillSpace;
 use crate::machine::applier::{Applier, Failure};
 use crate::machine::keys::DataPrefix;
 use crate::store::StoreError;

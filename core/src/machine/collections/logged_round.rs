@@ -20,8 +20,7 @@ use crate::error::Error;
 use crate::machine::applier::{Applier, Failure, Outcome, TargetBucket};
 use crate::machine::sessions::Lookup;
 use crate::name::{BucketName, Key};
-use crate::operation::WriteId;
-use crate::operation::typed::Reply;
+use crate::operation::{Reply, WriteId};
 use crate::types::Version;
 
 /// A round takes further tasks while any of them would fit into these limits.

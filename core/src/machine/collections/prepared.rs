@@ -21,7 +21,7 @@ use crate::machine::entry::EntryCommands;
 use crate::machine::record::ValueRecord;
 use crate::machine::state::Machine;
 use crate::name::Key;
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, Write};
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 

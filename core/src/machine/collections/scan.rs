@@ -12,7 +12,7 @@ use crate::machine::applier::Failure;
 use crate::machine::record::ValueRecord;
 use crate::machine::{Catalog, Scan, ScanEnd};
 use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::typed::Entry;
+use crate::operation::Entry;
 use crate::store::Read;
 use crate::types::Version;
 

@@ -9,8 +9,7 @@ use crate::knobs::Knob;
 use crate::machine::Machine;
 use crate::machine::history::{History, Past};
 use crate::machine::record::ValueRecord;
-use crate::operation::ChangesRead;
-use crate::operation::typed::{Change, ChangeKind, Changes, Entry, ReadOp, Reply};
+use crate::operation::{Change, ChangeKind, Changes, ChangesRead, Entry, ReadOp, Reply};
 use crate::store::StoreError;
 use crate::types::Version;
 

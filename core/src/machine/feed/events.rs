@@ -25,7 +25,7 @@ impl Item for Event {
 
     fn of(change: &RecentChange, read: &FeedRead) -> Event {
         let key_value = |value: Bytes, version: Version, lineage: Lineage| {
-            let entry = Entry { key: change.key().cloned().unwrap_or_default(), value, version, ttl_ms: None };
+            let entry = Entry::plain(change.key().cloned().unwrap_or_default(), value, version, None);
             KeyValue::new(entry, lineage.created, lineage.puts, lineage.lease)
         };
         let [old, new] = change.lineages.as_deref().copied().unwrap_or_default();

@@ -21,9 +21,8 @@ use crate::machine::Machine;
 use crate::machine::history::History;
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::ChangesRead;
 use crate::operation::keyspace::EventsRead;
-use crate::operation::typed::Reply;
+use crate::operation::{ChangesRead, Reply};
 use crate::types::Version;
 use page::{End, Gatherer, Item, Limits, Page};
 
@@ -53,7 +52,7 @@ struct FeedRead<'a> {
     limits: Limits,
     /// The time from which times to live are counted.
     clock_ms: u64,
-    /// See [`ReadOp::Changes`](crate::operation::typed::ReadOp::Changes).
+    /// See [`ReadOp::Changes`](crate::operation::ReadOp::Changes).
     since_ms: u64,
 }
 

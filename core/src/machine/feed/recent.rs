@@ -16,7 +16,7 @@ use crate::limits::BUCKETS_PER_GROUP_MAX;
 use crate::machine::entry::Stamp;
 use crate::machine::record::{Lineage, StoredRecord, ValueRecord};
 use crate::name::BucketName;
-use crate::operation::typed::Content;
+use crate::operation::Content;
 use crate::sorted::SortedMap;
 use crate::types::Version;
 
@@ -60,7 +60,7 @@ pub(crate) struct RecentChange {
     pub(in crate::machine) lineages: Option<Box<[Lineage; 2]>>,
 }
 
-/// See [`ChangeKind`](crate::operation::typed::ChangeKind).
+/// See [`ChangeKind`](crate::operation::ChangeKind).
 #[derive(Clone, Debug)]
 pub(crate) enum RecentKind {
     Put { key: Bytes, value: Bytes, expiry_ms: Option<NonZeroU64>, content: Content },

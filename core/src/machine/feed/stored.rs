@@ -8,7 +8,7 @@ use crate::limits::SCAN_PAGE_ENTRIES_MAX;
 use crate::machine::history::{Kind, Listed, Order, Past, Position};
 use crate::machine::record::{Lineage, StoredRecord};
 use crate::mutation::{Mutation, is_on};
-use crate::operation::typed::Content;
+use crate::operation::Content;
 use crate::store::StoreError;
 use crate::types::Version;
 

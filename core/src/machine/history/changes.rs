@@ -11,7 +11,7 @@ use super::{Mark, Position};
 use crate::codec::DecodeError;
 use crate::knobs::Knob;
 use crate::machine::record::{StoredRecord, damaged};
-use crate::operation::typed::ChangeKind;
+use crate::operation::ChangeKind;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 

@@ -7,8 +7,7 @@ use crate::machine::applier::Failure;
 use crate::machine::keyspace::LeaseTimes;
 use crate::machine::{Catalog, ScanEnd};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::Moment;
-use crate::operation::typed::Entry;
+use crate::operation::{Entry, Moment};
 use crate::store::Read;
 use crate::types::Version;
 

@@ -10,8 +10,7 @@ use bytes::Bytes;
 use super::settings::{LimitsChange, Policy};
 use crate::archive::is_unfinished;
 use crate::knobs::Knob;
-use crate::limits::TTL_MS_MAX;
-use crate::limits::{BATCH_BYTES_MAX, HISTORY_WRITE_BYTES_MAX};
+use crate::limits::{BATCH_BYTES_MAX, HISTORY_WRITE_BYTES_MAX, TTL_MS_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue, Outcome, TargetBucket};
 use crate::machine::choices::{self, Choice};
 use crate::machine::next_expiry::bad_index_entry;
@@ -20,8 +19,7 @@ use crate::machine::record::Bucket;
 use crate::machine::state::Machine;
 use crate::mutation::ExtraMutation;
 use crate::name::BucketName;
-use crate::operation::BatchOp;
-use crate::operation::typed::{Command, Reply, Write};
+use crate::operation::{BatchOp, Command, Reply, Write};
 use crate::store::{Read, StoreError};
 
 /// The value of an entry of the expiry index whose time a client has set. Entries of earlier formats and of restores

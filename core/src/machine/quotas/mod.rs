@@ -1,5 +1,5 @@
 //! The limits of buckets: their [`sizes`], changes of their [`settings`], and the [`eviction`] of keys.
 
-pub(crate) mod eviction;
-pub(crate) mod settings;
+pub mod eviction;
+pub mod settings;
 pub(super) mod sizes;

@@ -10,7 +10,7 @@ use crate::machine::Catalog;
 use crate::machine::applier::{Applier, Outcome};
 use crate::machine::state::Machine;
 use crate::name::BucketName;
-use crate::operation::typed::{Entry, Reply};
+use crate::operation::{Entry, Reply};
 use crate::sorted::SortedMap;
 
 /// New settings of a bucket. None keeps a setting, and `Some(None)` removes a limit.
@@ -48,7 +48,7 @@ codec! { struct LimitsChange { default_ttl_ms, max_bytes, evicts, had_default_tt
 codec! { struct Policy { evicts, had_default_ttl, evicted_keys, step, resume_ms, resume_key } }
 
 impl Policy {
-    /// Reads the value of an entry in the reply to [`ReadOp::Policies`](crate::internal::ReadOp::Policies).
+    /// Reads the value of an entry in the reply to [`ReadOp::Policies`](crate::operation::ReadOp::Policies).
     pub fn decode(value: Bytes) -> Option<Policy> {
         Policy::from_bytes(value).ok()
     }

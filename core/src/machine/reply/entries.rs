@@ -9,15 +9,27 @@
 use bytes::{BufMut, Bytes};
 
 use crate::codec::{Codec, Cursor, DecodeError};
+use crate::collection::{Part, Summary};
 use crate::limits::KEY_BYTES_MAX;
 use crate::machine::fields::{put_optional, take_optional};
-use crate::operation::Entry as PlainEntry;
-use crate::operation::typed::{Content, Entry, Reply};
+use crate::operation::{Content, Entry, Reply};
 use crate::types::Version;
 
 const ABSENT: u8 = 0;
 const PRESENT: u8 = 1;
 const LOOKALIKE: u8 = 2;
+
+impl Content {
+    /// Returns the content that the bytes of an entry stand for, unless it is marked as a lookalike.
+    fn guess(key: &[u8], value: &Bytes) -> Content {
+        match key {
+            [] if Part::is_value(value) => Content::Elements,
+            [] => Content::History,
+            _ if Summary::of_value(value).is_some() => Content::Collection,
+            _ => Content::Value,
+        }
+    }
+}
 
 fn is_lookalike(entry: &Entry) -> bool {
     entry.content == Content::Value && Content::guess(&entry.key, &entry.value) == Content::Collection
@@ -46,7 +58,7 @@ pub(in crate::machine) fn put_entry(entry: Option<&Entry>, out: &mut Vec<u8>) {
 }
 
 /// Appends an entry whose place tells what it holds.
-pub(in crate::machine) fn put_plain_entry(entry: Option<&PlainEntry>, out: &mut Vec<u8>) {
+pub(in crate::machine) fn put_plain_entry(entry: Option<&Entry>, out: &mut Vec<u8>) {
     let Some(entry) = entry else { return out.put_u8(ABSENT) };
     out.put_u8(PRESENT);
     put_fields(&entry.key, &entry.value, entry.version, entry.ttl_ms, out);
@@ -93,7 +105,9 @@ impl Codec for Entry {
     }
 
     fn take(input: &mut Cursor, depth: usize) -> Result<Entry, DecodeError> {
-        PlainEntry::take(input, depth).map(PlainEntry::into_plain)
+        let key = Codec::take(input, depth)?;
+        let value = Codec::take(input, depth)?;
+        Ok(Entry::plain(key, value, Codec::take(input, depth)?, Codec::take(input, depth)?))
     }
 
     fn encoded_len(&self) -> usize {

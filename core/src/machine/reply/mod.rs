@@ -28,8 +28,7 @@ use crate::limits::{BUCKETS_PER_GROUP_MAX, ERROR_TEXT_BYTES_MAX, GET_MANY_KEYS_M
 use crate::machine::fields::{put_bucket_info, put_optional, take_bucket_info, take_count, take_optional};
 use crate::machine::reply::entries::{put_entry, put_plain_entry, take_entry};
 use crate::machine::writes::{decode_reply, encode_reply};
-use crate::operation::typed::{Page, ReadOp, Reply};
-use crate::operation::{BucketInfo, Entry as PlainEntry};
+use crate::operation::{BucketInfo, Entry, Page, ReadOp, Reply};
 use crate::types::{Version, ViewId};
 
 const FORMAT: u8 = 1;
@@ -62,12 +61,12 @@ tagged! {
 
 impl Reply {
     /// Returns the entry that carries a later reply.
-    pub(crate) fn to_entry(&self) -> PlainEntry {
+    pub(crate) fn to_entry(&self) -> Entry {
         let (key, value) = match self {
             Reply::Task(reply) => (TASK_KEY, reply.clone()),
             reply => (&[][..], reply.to_tagged()),
         };
-        PlainEntry { key: Bytes::from_static(key), value, version: Version(0), ttl_ms: None }
+        Entry::plain(Bytes::from_static(key), value, Version(0), None)
     }
 
     /// Returns the reply that an entry carries, if it is no user's.

@@ -5,8 +5,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::limits::{APPLIED_REPLY_BYTES_MAX, ENTRY_REPLY_BYTES_MAX};
 use crate::name::BucketName;
-use crate::operation::OpResult;
-use crate::operation::typed::{Entry, Reply};
+use crate::operation::{Entry, OpResult, Reply};
 use crate::sorted::SortedSet;
 
 /// Smaller replies do not count: the number of pending requests bounds their sum.

@@ -13,8 +13,7 @@ use crate::machine::applier::Applier;
 use crate::machine::keys::{KIND_ROUND, take_number};
 use crate::machine::record::damaged;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::Condition;
-use crate::operation::typed::Write;
+use crate::operation::{Condition, Write};
 use crate::store::StoreError;
 use crate::types::Version;
 

@@ -17,8 +17,7 @@ use crate::machine::reply;
 use crate::machine::rounds::links::Link;
 use crate::machine::sessions::Lookup;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::typed::{Command, Reply};
-use crate::operation::{OpResult, WriteId};
+use crate::operation::{Command, OpResult, Reply, WriteId};
 
 /// A command without receipts begins with 1.
 const FORMAT: u8 = 2;

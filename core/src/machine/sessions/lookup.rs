@@ -1,11 +1,9 @@
 //! Finds the kept reply to a write in a view, so that a leader can answer a retry without a new entry.
 
 use super::idempotency::KeptReply;
-use crate::machine::Catalog;
 use crate::machine::record::damaged;
-use crate::machine::reply;
-use crate::operation::WriteId;
-use crate::operation::typed::Reply;
+use crate::machine::{Catalog, reply};
+use crate::operation::{Reply, WriteId};
 use crate::store::{Read, StoreError};
 
 impl Catalog {

@@ -35,7 +35,7 @@ proptest! {
         let mut live = 1;
         for (name, bucket) in &model.buckets {
             let mut scan = replica.machine.scan(name, &KeyRange::default(), 0, false, false).unwrap();
-            let (found, _) = scan.page(&replica.store, model.clock_ms).unwrap();
+            let (found, _) = scan.next_page(&replica.store, model.clock_ms).unwrap();
             let found: Vec<_> = found.into_iter().map(|entry| (entry.key.clone(), ModelValue {
                 version: entry.version.0,
                 value: entry.value,
@@ -145,12 +145,12 @@ fn a_blind_put_reads_nothing() {
     let Replica { mut machine, .. } = Replica::new();
     let batch = Write::Batch { ops: vec![BatchOp::Put { key: key("b"), value: Bytes::new(), ttl_ms: None }] };
     let entries = [entry(1, &[blind_put("a"), command("default", batch), blind_put("a")])];
-    let (writes, replies) = machine.apply(&Unreadable, &entries).unwrap();
+    let (writes, replies) = machine.apply_in_memory(&Unreadable, &entries).unwrap();
     assert_eq!(replies[0].1.len(), 3);
     assert_eq!(writes.changes.len(), 3, "two keys and the meta record");
     // The control: a put that returns the previous value reads it.
     let reading = [entry(2, &[put("default", "c", "v")])];
-    assert!(machine.apply(&Unreadable, &reading).is_err());
+    assert!(machine.apply_in_memory(&Unreadable, &reading).is_err());
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn a_command_sees_the_changes_of_those_before_it() {
     let mut replica = Replica::new();
     let created = Condition::VersionIs(Version(1));
     let replies = replica.run(&[put("default", "k", "1"), put_if("default", "k", "2", Some(created))]);
-    let previous = Entry { key: "k".into(), value: "1".into(), version: Version(1), ttl_ms: None };
+    let previous = Entry::plain("k".into(), "1".into(), Version(1), None);
     assert_eq!(replies[1], Ok(Reply::Put { applied: true, version: Version(2), previous: Some(previous) }));
 }
 
@@ -173,7 +173,7 @@ fn a_bucket_that_is_created_again_is_empty() {
     replica.machine = Machine::load(&replica.store, GROUP, GROUPS).unwrap();
     assert!(replica.machine.needs_purge());
     replica.purge_all(10);
-    let reply = replica.machine.get(&replica.store, &name("b"), &key("k"), 0).unwrap();
+    let reply = replica.machine.catalog().get(&replica.store, &name("b"), &key("k"), 0).unwrap();
     assert!(matches!(&reply, Ok(Reply::Entry(Some(entry))) if entry.value == "new"));
     assert_eq!(replica.store.len(), 3, "the meta record, the bucket, the key");
 }
@@ -205,7 +205,7 @@ fn a_batch_that_reads_too_much_changes_nothing() {
     let refused = replica.run(&[put("default", "k", "between"), command("default", Write::Batch { ops })]);
     assert!(matches!(refused[1], Err(Error::InvalidArgument(_))));
     assert_eq!(replica.machine.version(), Version(3), "only the put took a version");
-    let reply = replica.machine.get(&replica.store, &BucketName::DEFAULT, &key("k"), 0).unwrap();
+    let reply = replica.machine.catalog().get(&replica.store, &BucketName::DEFAULT, &key("k"), 0).unwrap();
     assert!(matches!(&reply, Ok(Reply::Entry(Some(entry))) if entry.value == "between"));
     assert_eq!(replica.store.len(), before.len());
 }
@@ -221,7 +221,7 @@ fn a_batch_has_one_version_and_sees_its_own_changes() {
         BatchOp::Get { key: key("k") },
         BatchOp::Delete { key: key("never") },
     ];
-    let found = Entry { key: "k".into(), value: "1".into(), version: Version(2), ttl_ms: None };
+    let found = Entry::plain("k".into(), "1".into(), Version(2), None);
     let results = vec![
         OpResult { affected: 1, ..OpResult::default() },
         OpResult::default(),
@@ -239,7 +239,7 @@ fn a_bucket_of_another_group_is_not_created() {
     for group in 0..=16 {
         let mut machine = Machine::load(&store, GroupId(group), 16).unwrap();
         let owned = crate::placement::group_of(&name("b"), 16) == GroupId(group);
-        let (_, replies) = machine.apply(&store, &[entry(1, &[create("b")])]).unwrap();
+        let (_, replies) = machine.apply_in_memory(&store, &[entry(1, &[create("b")])]).unwrap();
         assert_eq!(replies[0].1[0].is_ok(), owned, "group {group}");
     }
 }
@@ -255,7 +255,7 @@ fn the_configuration_is_kept_with_the_applied_index() {
         wants_replies: true,
         configuration: Some(configuration.clone()),
     };
-    let (writes, replies) = machine.apply(&store, &[change]).unwrap();
+    let (writes, replies) = machine.apply_in_memory(&store, &[change]).unwrap();
     assert_eq!(replies, [(LogIndex(1), vec![])]);
     assert_eq!(writes.changes.len(), 1, "one record holds both");
     store.write(writes).unwrap();
@@ -278,10 +278,10 @@ fn a_damaged_record_is_an_error_of_the_store() {
     let at = replica.machine.generation().data(Version(0)).key(b"k");
     writes.changes.insert(at, Some(Bytes::from_static(b"\x80")));
     replica.store.write(writes).unwrap();
-    assert!(replica.machine.get(&replica.store, &BucketName::DEFAULT, &key("k"), 0).is_err());
+    assert!(replica.machine.catalog().get(&replica.store, &BucketName::DEFAULT, &key("k"), 0).is_err());
     let mut scan = replica.machine.scan(&BucketName::DEFAULT, &KeyRange::default(), 0, false, false).unwrap();
-    assert!(scan.page(&replica.store, 0).is_err());
-    assert!(replica.machine.apply(&replica.store, &[entry(2, &[put("default", "k", "v")])]).is_err());
+    assert!(scan.next_page(&replica.store, 0).is_err());
+    assert!(replica.machine.apply_in_memory(&replica.store, &[entry(2, &[put("default", "k", "v")])]).is_err());
 }
 
 #[test]
@@ -293,7 +293,7 @@ fn a_new_epoch_raises_the_version_above_all_earlier_ones() {
         let commands = builder.finish(epoch, Stamp::default()).into();
         let entry =
             Committed { index: LogIndex(index), term: Term(1), commands, wants_replies: true, configuration: None };
-        let (writes, replies) = replica.machine.apply(&replica.store, &[entry]).unwrap();
+        let (writes, replies) = replica.machine.apply_in_memory(&replica.store, &[entry]).unwrap();
         replica.store.write(writes).unwrap();
         match &replies[0].1[0] {
             Ok(Reply::Put { version, .. }) => *version,
@@ -353,10 +353,10 @@ fn a_command_of_a_later_format_stops_the_replica() {
         machine
     };
     let raise = entry(2, &[Command::system(SystemWrite::RaiseFormat { format: 6, changes: 0 })]);
-    let refused = machine(5).apply(&MemoryStore::new(), std::slice::from_ref(&raise)).unwrap_err();
+    let refused = machine(5).apply_in_memory(&MemoryStore::new(), std::slice::from_ref(&raise)).unwrap_err();
     assert!(matches!(&refused, StoreError::Unreadable(why) if why.contains("reads up to 5")), "{refused}");
     let mut newer = machine(6);
-    let (writes, _) = newer.apply(&MemoryStore::new(), std::slice::from_ref(&raise)).unwrap();
+    let (writes, _) = newer.apply_in_memory(&MemoryStore::new(), std::slice::from_ref(&raise)).unwrap();
     assert_eq!(newer.members().unwrap().format(), 6);
     // An older program cannot start with this store either.
     let mut store = MemoryStore::new();

@@ -13,7 +13,7 @@ use crate::limits::{
 use crate::machine::entry::{EntryBuilder, EntryCommands, Stamp, stamp_of};
 use crate::machine::{Bucket, Meta, ValueRecord, reply};
 use crate::name::{BucketName, Key};
-use crate::operation::{BatchOp, Command, Condition, Transaction, TransactionOp, Write, typed};
+use crate::operation::{BatchOp, Command, Condition, Transaction, TransactionOp, Write};
 use crate::types::{Term, Version};
 
 const STAMP: Stamp = Stamp { clock_ms: 7, walls_ahead_ms: -3, counted_since: Term(5) };
@@ -54,10 +54,10 @@ proptest! {
 
     #[test]
     fn the_portions_of_a_command_are_its_bytes(command in any_command(), bytes in 1..60_usize, nests in any::<bool>()) {
-        let mut command = typed::Command::from(command);
-        if let (typed::Write::Batch { ops }, true) = (&command.write, nests) {
+        let mut command = Command::from(command);
+        if let (Write::Batch { ops }, true) = (&command.write, nests) {
             let ops: Vec<_> = ops.iter().cloned().map(TransactionOp::Op).collect();
-            command.write = typed::Write::Transaction(Transaction::new(Vec::new(), ops.clone(), ops));
+            command.write = Write::Transaction(Transaction::new(Vec::new(), ops.clone(), ops));
         }
         let (mut whole, mut joined, mut bookmark) = (Vec::new(), Vec::new(), Default::default());
         command.encode(&mut whole);
@@ -90,7 +90,7 @@ proptest! {
 
     #[test]
     fn replies_round_trip(reply in any_reply()) {
-        let reply = reply.map(crate::internal::Reply::from);
+        let reply = reply.map(crate::operation::Reply::from);
         let mut bytes = Vec::new();
         reply::encode(&reply, &mut bytes);
         prop_assert_eq!(reply::decode(bytes.into()), Ok(reply));
@@ -100,7 +100,7 @@ proptest! {
     fn a_damaged_reply_is_refused_or_is_another_reply(
         reply in any_reply(), changes in changes(), len in any::<Option<prop::sample::Index>>()
     ) {
-        let reply = reply.map(crate::internal::Reply::from);
+        let reply = reply.map(crate::operation::Reply::from);
         let mut bytes = Vec::new();
         reply::encode(&reply, &mut bytes);
         let bytes = damage(bytes, &changes, len);

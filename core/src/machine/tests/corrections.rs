@@ -5,7 +5,7 @@ use crate::limits::HISTORY_PER_BOUND;
 use crate::machine::settings::LimitsChange;
 use crate::operation::keyspace::locks::{Behavior, LockSession};
 use crate::operation::keyspace::{FIRST_VERSION, Outcome};
-use crate::operation::{ExtendedReply, Transaction, TransactionOp, typed};
+use crate::operation::{Reply, Transaction, TransactionOp};
 use crate::types::NodeId;
 use crate::wire::format::{FORMAT, FORMAT_WITH_FORKS};
 
@@ -14,7 +14,7 @@ const MAX_BYTES: u64 = 1 << 20;
 impl Replica {
     fn keys_of(&self, bucket: &str) -> u64 {
         match self.machine.catalog().describe_bucket(&self.store, &name(bucket)).unwrap().unwrap() {
-            typed::Reply::Buckets(buckets) => buckets[0].keys_estimate,
+            Reply::Buckets(buckets) => buckets[0].keys_estimate,
             other => panic!("{other:?}"),
         }
     }
@@ -64,9 +64,7 @@ fn a_keyspace_that_the_survivor_never_saw_repeats_no_revision() {
         let mut replica = Replica::of_format(format);
         replica.recover();
         let created = replica.run_one(of_keyspace("new", KeyspaceWrite::Create { created_ms: 1 })).unwrap();
-        let Some(ExtendedReply::Keyspace { header, outcome: Outcome::Done }) = created.extended() else {
-            panic!("{created:?}")
-        };
+        let Reply::Keyspace { header, outcome: Outcome::Done } = created else { panic!("{created:?}") };
         assert_eq!((header.version == FIRST_VERSION, header.version.0 >= 1 << 40), (is_first, !is_first));
     }
 }
@@ -85,9 +83,9 @@ fn the_index_of_a_lost_session_does_not_repeat() {
 #[test]
 fn only_the_default_history_of_consul_gives_up_changes_instead_of_refusing_writes() {
     let mut replica = Replica::of_format(FORMAT);
-    let limits = typed::Write::SetLimits(LimitsChange::new(None, Some(MAX_BYTES), None));
+    let limits = Write::SetLimits(LimitsChange::new(None, Some(MAX_BYTES), None));
     let create = of_keyspace("consul", KeyspaceWrite::CreateYielding { created_ms: 1, keep_ms: 3_600_000 });
-    replica.run(&[create, typed::Command { bucket: name("consul"), id: None, write: limits }.into()]);
+    replica.run(&[create, Command { bucket: name("consul"), id: None, write: limits }.into()]);
     // Many small changes must make way for few large ones.
     replica.run(&vec![put_bytes("consul", "a-small-key-of-some-length", 1); 5_000]);
     let save = put_bytes("consul", "state", 100_000);
@@ -98,7 +96,7 @@ fn only_the_default_history_of_consul_gives_up_changes_instead_of_refusing_write
     }
     replica.assert_stored();
 
-    replica.run_one(extended("consul", ExtendedWrite::SetHistory { keep_ms: Some(3_600_000) })).unwrap();
+    replica.run_one(extended("consul", Write::SetHistory { keep_ms: Some(3_600_000) })).unwrap();
     let first = replica.machine.buckets.histories[&name("consul")].first;
     let refusal = (0..40).find_map(|_| replica.run_one(save.clone()).err()).unwrap();
     assert_eq!((refusal.code(), replica.machine.buckets.histories[&name("consul")].first), ("quota_exceeded", first));

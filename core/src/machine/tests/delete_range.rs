@@ -78,7 +78,7 @@ fn a_bucket_of_any_size_is_emptied_by_one_small_write() {
     let all =
         || command("default", Write::DeleteRange { range: KeyRange::default(), return_keys: false, in_steps: false });
     let index = replica.machine.applied().0 + 1;
-    let (writes, _) = replica.machine.apply(&replica.store, &[entry(index, &[all()])]).unwrap();
+    let (writes, _) = replica.machine.apply_in_memory(&replica.store, &[entry(index, &[all()])]).unwrap();
     assert!(writes.changes.len() <= 3, "a bucket, a mark and the meta record");
     replica.store.write(writes).unwrap();
     let created = replica.machine.buckets()[&BucketName::DEFAULT].created_version;

@@ -21,7 +21,7 @@ fn blind_put(at: &str) -> Command {
 
 impl Replica {
     fn get(&self, at: &str, estimate_ms: u64) -> Option<Entry> {
-        match self.machine.get(&self.store, &BucketName::DEFAULT, &key(at), estimate_ms).unwrap() {
+        match self.machine.catalog().get(&self.store, &BucketName::DEFAULT, &key(at), estimate_ms).unwrap() {
             Ok(Reply::Entry(entry)) => entry,
             other => panic!("{other:?}"),
         }
@@ -81,8 +81,8 @@ fn an_entry_removes_few_expired_keys_and_a_bare_stamp_more() {
     // An expired key does not exist, even if it is not removed yet.
     assert_eq!(replica.get(&format!("{:05}", count - 1), 0), None);
     let mut scan = replica.machine.scan(&BucketName::DEFAULT, &KeyRange::default(), 0, false, false).unwrap();
-    assert_eq!(scan.page(&replica.store, 0).unwrap().0.len(), 1);
-    let described = replica.machine.describe_bucket(&replica.store, &BucketName::DEFAULT).unwrap();
+    assert_eq!(scan.next_page(&replica.store, 0).unwrap().0.len(), 1);
+    let described = replica.machine.catalog().describe_bucket(&replica.store, &BucketName::DEFAULT).unwrap();
     assert!(matches!(&described, Ok(Reply::Buckets(buckets)) if buckets[0].keys_estimate == 1), "{described:?}");
     let deleted = replica.run_one(command(
         "default",
@@ -172,7 +172,7 @@ fn keys_without_a_time_to_live_get_the_default_of_the_bucket() {
     replica.run_at(1000, &[command("b", create), put("plain", None), command("b", own)]);
     replica.run_at(1010, &[command("b", Write::Batch { ops })]);
     let mut scan = replica.machine.scan(&name("b"), &KeyRange::default(), 0, false, true).unwrap();
-    let (entries, _) = scan.page(&replica.store, 1010).unwrap();
+    let (entries, _) = scan.next_page(&replica.store, 1010).unwrap();
     let ttls: Vec<_> = entries.iter().map(|entry| (&entry.key[..], entry.ttl_ms.unwrap())).collect();
     assert_eq!(ttls, [(&b"appended"[..], 50), (b"made", 50), (b"own", 190), (b"plain", 40)]);
 }
@@ -232,7 +232,7 @@ fn another_page_follows_a_page_of_expired_keys() {
     let mut scan = machine.scan(&BucketName::DEFAULT, &KeyRange::default(), 1, false, true).unwrap();
     let mut found = Vec::new();
     loop {
-        let (entries, end) = scan.page(&replica.store, 2000).unwrap();
+        let (entries, end) = scan.next_page(&replica.store, 2000).unwrap();
         found.extend(entries);
         if end != ScanEnd::More {
             assert_eq!(end, ScanEnd::Exhausted);

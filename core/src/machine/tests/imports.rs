@@ -2,12 +2,11 @@
 
 use super::*;
 use crate::operation::replication::{ReplicationStep, Token, staged_name};
-use crate::operation::typed;
 use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_FORKS;
 
 fn step(sequence: u64, step: ReplicationStep) -> Command {
-    command("app", typed::Write::Replicate { token: Token { claim: 7, sequence }, step }.into())
+    command("app", Write::Replicate { token: Token { claim: 7, sequence }, step }.into())
 }
 
 fn claim() -> Command {
@@ -36,7 +35,7 @@ fn has_session(replica: &Replica) -> bool {
 fn a_swap_keeps_the_settings_and_its_keys_expire_only_after_the_end() {
     for (creation, has_history) in [(create("app"), false), (create_with_history("app", None, 60_000), true)] {
         let mut replica = staging(creation);
-        let functions = ExtendedWrite::SetFunctions { former: Version(0), functions: "code".into() };
+        let functions = Write::SetFunctions { former: Version(0), functions: "code".into() };
         replica.run_at(2_000, &[extended("app", functions)]).remove(0).unwrap();
         assert!(!has_session(&replica));
         replica.run_at(3_000, &[step(1, ReplicationStep::Swap { progress: "9".into() })]).remove(0).unwrap();
@@ -67,8 +66,8 @@ fn an_importing_bucket_is_not_replaced_and_a_drop_takes_its_staged_copy_along() 
 #[test]
 fn a_quota_that_is_set_during_a_copy_outlasts_the_swap() {
     let mut replica = staging(create("app"));
-    let change = crate::internal::LimitsChange::new(None, Some(1 << 20), Some(true));
-    replica.run_at(2_000, &[command("app", typed::Write::SetLimits(change).into())]).remove(0).unwrap();
+    let change = crate::machine::settings::LimitsChange::new(None, Some(1 << 20), Some(true));
+    replica.run_at(2_000, &[command("app", Write::SetLimits(change).into())]).remove(0).unwrap();
     replica.run_at(3_000, &[step(1, ReplicationStep::Swap { progress: "9".into() })]).remove(0).unwrap();
     replica.assert_stored();
     assert_eq!(replica.machine.buckets()[&name("app")].max_bytes, Some(1 << 20));

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::limits::{EXPIRED_PER_STAMP, LEASE_GRACE_MS};
-use crate::operation::ExtendedReply;
+use crate::operation::Reply;
 use crate::operation::keyspace::Outcome;
 
 const START_MS: u64 = 1_000_000;
@@ -36,8 +36,8 @@ impl Replica {
         self.assert_stored();
         let mut copy = self.clone();
         let renew = of_keyspace("etcd", KeyspaceWrite::Renew { ids: ids.to_vec() });
-        match copy.run_in_next_term(election(), clock_ms, &[renew]).remove(0).unwrap().extended() {
-            Some(ExtendedReply::Keyspace { outcome: Outcome::Leases { leases, .. }, .. }) => {
+        match copy.run_in_next_term(election(), clock_ms, &[renew]).remove(0).unwrap() {
+            Reply::Keyspace { outcome: Outcome::Leases { leases, .. }, .. } => {
                 leases.into_iter().filter(|lease| lease.exists()).map(|lease| lease.id).collect()
             }
             other => panic!("{other:?}"),

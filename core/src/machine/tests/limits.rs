@@ -17,7 +17,7 @@ fn touch() -> BatchOp {
 }
 
 fn in_transaction(bucket: &str, ops: Vec<TransactionOp>) -> Command {
-    extended(bucket, ExtendedWrite::Transaction(Transaction::new(Vec::new(), ops, Vec::new())))
+    extended(bucket, Write::Transaction(Transaction::new(Vec::new(), ops, Vec::new())))
 }
 
 #[test]

@@ -3,10 +3,11 @@
 
 /// Does not compile unless the patterns name all kinds, and fails unless each has a value.
 macro_rules! assert_all_kinds {
-    ($values:expr, $($kind:pat),+ $(,)?) => {
+    ($values:expr, $($kind:pat),+ $(,)? $(=> except $other:pat)?) => {
         for value in &$values {
             match value {
                 $($kind)|+ => {}
+                $($other => {})?
             }
         }
         $(assert!($values.iter().any(|value| matches!(value, $kind)), "no entry has {}", stringify!($kind));)+
@@ -41,7 +42,7 @@ use crate::machine::Machine;
 use crate::machine::entry::{EntryBuilder, Stamp};
 use crate::name::{BucketName, Key};
 use crate::operation::keyspace::KeyspaceWrite;
-use crate::operation::{BatchOp, Command, Condition, ExtendedWrite, Reply, Write};
+use crate::operation::{BatchOp, Command, Condition, Reply, Write};
 use crate::storage_jobs::Committed;
 use crate::store::{MemoryStore, Store};
 use crate::types::{GroupId, LogIndex, Term};
@@ -95,17 +96,17 @@ fn batch(bucket: &str, ops: impl IntoIterator<Item = BatchOp>) -> Command {
     command(bucket, Write::Batch { ops: ops.into_iter().collect() })
 }
 
-fn extended(bucket: &str, write: ExtendedWrite) -> Command {
-    command(bucket, write.into_write().unwrap())
+fn extended(bucket: &str, write: Write) -> Command {
+    command(bucket, write.checked().unwrap())
 }
 
 fn of_keyspace(bucket: &str, write: KeyspaceWrite) -> Command {
-    extended(bucket, ExtendedWrite::Keyspace(write))
+    extended(bucket, Write::Keyspace(write))
 }
 
 fn create_with_history(bucket: &str, max_bytes: Option<u64>, keep_ms: u64) -> Command {
     let write =
-        ExtendedWrite::CreateBucket { default_ttl_ms: None, max_bytes, if_not_exists: false, created_ms: 5, keep_ms };
+        Write::CreateWithHistory { default_ttl_ms: None, max_bytes, if_not_exists: false, created_ms: 5, keep_ms };
     extended(bucket, write)
 }
 
@@ -152,7 +153,7 @@ impl Replica {
     }
 
     fn apply(&mut self, entries: &[Committed]) -> Vec<Result<Reply, Error>> {
-        let (writes, replies) = self.machine.apply(&self.store, entries).unwrap();
+        let (writes, replies) = self.machine.apply_in_memory(&self.store, entries).unwrap();
         self.store.write(writes).unwrap();
         replies.into_iter().flat_map(|(_, replies)| replies).collect()
     }

@@ -243,7 +243,7 @@ impl ModelBucket {
 
     fn entry(&self, key: &Key, found: ModelValue) -> Entry {
         let ttl_ms = found.expiry_ms.map(|expiry_ms| expiry_ms - self.clock_ms);
-        Entry { key: key.as_bytes().clone(), value: found.value, version: Version(found.version), ttl_ms }
+        Entry::plain(key.as_bytes().clone(), found.value, Version(found.version), ttl_ms)
     }
 
     fn change(&mut self, version: &mut u64, write: &Write) -> Result<Reply, Error> {
@@ -312,12 +312,7 @@ impl ModelBucket {
                 let results = self.apply_ops(version, if succeeded { success } else { failure })?;
                 Reply::Txn { succeeded, version: Version(*version), results }
             }
-            Write::CreateBucket { .. }
-            | Write::DropBucket { .. }
-            | Write::RenameBucket { .. }
-            | Write::SkipVersions { .. }
-            | Write::OpenSession
-            | Write::System(_) => {
+            _ => {
                 unreachable!("not about data")
             }
         })

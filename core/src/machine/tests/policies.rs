@@ -11,8 +11,7 @@ use crate::operation::key_uses::UsesKeys;
 use crate::operation::keyspace::locks::{Action, Behavior, Guard, GuardedOp, LockSession, Locking};
 use crate::operation::keyspace::{ImportStep, ImportedChange};
 use crate::operation::replication::{ReplicationStep, Token};
-use crate::operation::typed::{self, Operation, Write};
-use crate::operation::{Comparison, Moment, Transaction, TransactionOp};
+use crate::operation::{Comparison, Moment, Operation, Transaction, TransactionOp, Write};
 use crate::system::access::{AccessChange, BucketRights, KeySet};
 use crate::system::{BackupChange, BackupSetting, SystemWrite};
 use crate::types::{NodeId, Version};
@@ -204,8 +203,8 @@ fn table() -> Vec<(Write, Needs, RefusedBy, &'static str)> {
     [writes_of_keys(), writes_of_rounds_and_imports(), writes_without_keys()].concat()
 }
 
-fn in_bucket(write: Write) -> typed::Command {
-    typed::Command { bucket: name("shop"), id: None, write }
+fn in_bucket(write: Write) -> Command {
+    Command { bucket: name("shop"), id: None, write }
 }
 
 /// Tries ever wider grants.
@@ -235,7 +234,7 @@ fn refusal_of(write: &Write) -> RefusedBy {
         return RefusedBy::Quota;
     }
     let mut replica = Replica::of_format(FORMAT);
-    let protect = extended("shop", ExtendedWrite::Protect { is_protected: true });
+    let protect = extended("shop", Write::Protect { is_protected: true });
     replica.run(&[create("shop"), put("shop", KEY, "1"), put("shop", "mine/other", "2"), protect]);
     match replica.run_one(in_bucket(write.clone()).into()) {
         Err(error) if error == Error::protected(&name("shop")) => RefusedBy::Protection,

@@ -8,7 +8,7 @@ use crate::wire::format::FORMAT_WITH_FORKS;
 fn is_refused(protected_in: u16, keys: usize, ranges: &[(usize, usize)]) -> bool {
     let numbered = |number: usize| format!("{number:04}");
     let mut replica = Replica::of_format(protected_in);
-    replica.run(&[create("b"), extended("b", ExtendedWrite::Protect { is_protected: true })]);
+    replica.run(&[create("b"), extended("b", Write::Protect { is_protected: true })]);
     replica.format = FORMAT_WITH_FORKS;
     replica.run(&(0..keys).map(|number| put("b", &numbered(number), "")).collect::<Vec<_>>());
     let delete = |&(start, end)| BatchOp::DeleteRange {

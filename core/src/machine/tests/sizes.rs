@@ -83,7 +83,7 @@ fn a_bucket_is_full_when_it_reaches_its_bound() {
     assert!(!replica.has_full_bucket(), "9 of 10 bytes");
     replica.run(&[put("b", "k", "123456789")]);
     assert!(replica.has_full_bucket());
-    let described = replica.machine.describe_bucket(&replica.store, &name("b")).unwrap();
+    let described = replica.machine.catalog().describe_bucket(&replica.store, &name("b")).unwrap();
     assert!(matches!(&described, Ok(Reply::Buckets(buckets)) if buckets[0].bytes_estimate == 10), "{described:?}");
     // After a restart, it is counted again.
     replica.machine = Machine::load(&replica.store, GROUP, GROUPS).unwrap();

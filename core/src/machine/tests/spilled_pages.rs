@@ -11,7 +11,7 @@ use crate::wire::format::FORMAT_WITH_FORKS;
 /// Adds fields to one hash.
 fn load(elements: Vec<Element>) -> Command {
     let parts = vec![Part::new(key("hash"), Kind::Hash, elements)];
-    extended("default", ExtendedWrite::Load { parts, is_restore: true })
+    extended("default", Write::Load { parts: parts.into(), is_restore: true })
 }
 
 #[test]
@@ -35,7 +35,7 @@ fn an_import_that_would_rewrite_too_many_large_pages_is_refused() {
     let mut import = |count| {
         let locks = (0..count).map(|number| vec![format!("{number:03}:lock").into(), "1".into()]).collect();
         let parts = vec![Part { position: 1, ..Part::new(key("hash"), Kind::Hash, locks) }];
-        replica.run_at(1_000, &[extended("default", ExtendedWrite::Load { parts, is_restore: false })]).remove(0)
+        replica.run_at(1_000, &[extended("default", Write::Load { parts: parts.into(), is_restore: false })]).remove(0)
     };
     assert!(import(130).unwrap_err().to_string().contains("load them in steps"));
     import(65).unwrap();

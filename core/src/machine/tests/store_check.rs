@@ -15,7 +15,7 @@ fn state_that_the_store_lacks_is_found() {
     assert!(changed.differs_from_store(&replica.store).unwrap().unwrap().starts_with("the dropped buckets"));
 
     // The write set is never written to the store.
-    let (_, _) = replica.machine.apply(&replica.store, &[entry(2, &[put("b", "k", "w")])]).unwrap();
+    let (_, _) = replica.machine.apply_in_memory(&replica.store, &[entry(2, &[put("b", "k", "w")])]).unwrap();
     assert_eq!(replica.machine.applied(), LogIndex(2));
     assert!(difference(&replica).unwrap().starts_with("what is applied"));
 }

@@ -108,12 +108,8 @@ pub(super) fn any_command() -> impl Strategy<Value = Command> {
 }
 
 fn any_entry() -> impl Strategy<Value = Entry> {
-    (any_key(), bytes(), any::<u64>(), any::<Option<u64>>()).prop_map(|(key, value, version, ttl_ms)| Entry {
-        key: key.as_bytes().clone(),
-        value,
-        version: Version(version),
-        ttl_ms,
-    })
+    (any_key(), bytes(), any::<u64>(), any::<Option<u64>>())
+        .prop_map(|(key, value, version, ttl_ms)| Entry::plain(key.as_bytes().clone(), value, Version(version), ttl_ms))
 }
 
 fn info() -> impl Strategy<Value = BucketInfo> {

@@ -19,8 +19,7 @@ use crate::machine::reply::entries::{put_plain_entry, take_entry};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch_op, condition};
 use crate::name::{BucketName, Key};
-use crate::operation::typed::Reply;
-use crate::operation::{BatchOp, Condition, OpResult};
+use crate::operation::{BatchOp, Condition, OpResult, Reply};
 use crate::types::Version;
 
 pub(super) fn encode_ops(ops: &[BatchOp], out: &mut CommandWriter) {

@@ -19,8 +19,7 @@ use std::num::{IntErrorKind, ParseIntError};
 
 use bytes::Bytes;
 
-use crate::codec::Codec;
-use crate::codec::{Cursor, DecodeError};
+use crate::codec::{Codec, Cursor, DecodeError};
 use crate::error::Error;
 use crate::limits::{FORMER_VALUE_BYTES_MAX, REPLY_BYTES_MAX, VALUE_BYTES_MAX, WRITE_STORED_BYTES_MAX};
 use crate::machine::applier::{Applier, Failure, NewValue, StoredValue, TargetBucket};
@@ -32,8 +31,7 @@ use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::delete_range::{Removable, decode_range, encode_range, range_len};
 use crate::machine::writes::limits::{check_ttl, check_value};
 use crate::name::{Key, KeyRange};
-use crate::operation::typed::Entry;
-use crate::operation::{BatchOp, OpResult};
+use crate::operation::{BatchOp, Entry, OpResult};
 use crate::small_limits;
 use crate::types::Version;
 use crate::wire::format::corrections;

@@ -19,8 +19,7 @@ use crate::machine::record::Bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_TTL};
 use crate::machine::writes::limits::check_ttl;
 use crate::name::BucketName;
-use crate::operation::BucketInfo;
-use crate::operation::typed::{Reply, Write};
+use crate::operation::{BucketInfo, Reply, Write};
 use crate::types::Version;
 use crate::wire::format::corrections;
 

@@ -15,8 +15,7 @@ use crate::machine::reply::entries::{put_entry, take_entry};
 use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_CONDITION, RETURN_PREVIOUS};
 use crate::machine::writes::condition;
 use crate::name::{BucketName, Key};
-use crate::operation::Condition;
-use crate::operation::typed::{Entry, Reply, Write};
+use crate::operation::{Condition, Entry, Reply, Write};
 use crate::types::Version;
 
 pub(super) const FLAGS: u8 = HAS_CONDITION | RETURN_PREVIOUS;

@@ -30,7 +30,7 @@ use crate::machine::record::{Bucket, ValueHeader, damaged};
 use crate::machine::writes::command_writer::{CommandWriter, Flags};
 use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::typed::{Reply, Write};
+use crate::operation::{Reply, Write};
 use crate::small_limits;
 use crate::store::{Read, StoreError};
 use crate::types::Version;

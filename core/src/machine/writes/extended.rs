@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use crate::codec::{Codec, Cursor, DecodeError, Tagged, tagged};
 use crate::machine::writes::command_writer::CommandWriter;
-use crate::operation::typed::Write;
+use crate::operation::Write;
 
 pub(super) const EDITS: u8 = 6;
 pub(super) const LOAD: u8 = 7;

@@ -9,8 +9,7 @@ use crate::limits::ENTRY_BYTES_MAX;
 use crate::operation::keyspace::locks::{Action, GuardedOp};
 use crate::operation::keyspace::{ImportStep, KeyspaceWrite};
 use crate::operation::replication::ReplicationStep;
-use crate::operation::typed::Write;
-use crate::operation::{BatchOp, Comparison, Condition, Operand, Transaction, TransactionOp};
+use crate::operation::{BatchOp, Comparison, Condition, Operand, Transaction, TransactionOp, Write};
 use crate::small_limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, EDITS_MAX, VALUE_BYTES_MAX};
 
 /// The largest extended write before format 17. An entry has room for it with all headers.

@@ -9,10 +9,8 @@ use crate::machine::history::Step;
 use crate::machine::quotas::eviction::carries_ttl;
 use crate::machine::writes::batch_op::came_with_ranges;
 use crate::machine::writes::extent::Extent;
-use crate::operation::TransactionOp;
-use crate::operation::WriteId;
 use crate::operation::keyspace::KeyspaceWrite;
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, TransactionOp, Write, WriteId};
 use crate::system::SystemWrite;
 use crate::wire::format::{
     FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_HISTORY,

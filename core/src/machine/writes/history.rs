@@ -5,8 +5,7 @@ use crate::limits::{HISTORY_MS_MAX, HISTORY_MS_MIN};
 use crate::machine::applier::{Applier, Failure, Outcome};
 use crate::machine::history::{History, Past};
 use crate::name::BucketName;
-use crate::operation::Moment;
-use crate::operation::typed::Reply;
+use crate::operation::{Moment, Reply};
 
 pub(in crate::machine) fn check_keep(keep_ms: u64) -> Result<(), Error> {
     if (HISTORY_MS_MIN..=HISTORY_MS_MAX).contains(&keep_ms) {

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::error::Error;
 use crate::limits::{COMMAND_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use crate::machine::applier::Applier;
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, Write};
 use crate::small_limits;
 
 pub(super) fn check_ttl(ttl_ms: Option<u64>) -> Result<(), Error> {

@@ -9,19 +9,16 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 
-use crate::codec::Codec;
-use crate::codec::{Cursor, DecodeError};
+use crate::codec::{Codec, Cursor, DecodeError};
 use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
 use crate::machine::writes::command_writer::CommandWriter;
-use crate::operation::typed::Reply;
+use crate::operation::Reply;
 use crate::placement::all_groups;
-use crate::system::Identity;
 use crate::system::access::{AccessChange, RecordName};
 use crate::system::regions::RegionChange;
-use crate::system::{Members, SystemWrite};
-use crate::types::NodeId;
-use crate::types::Version;
+use crate::system::{Identity, Members, SystemWrite};
+use crate::types::{NodeId, Version};
 
 pub(super) fn encode(write: &SystemWrite, out: &mut CommandWriter) {
     out.encoded(write.encoded_len(), |out| write.encode(out));

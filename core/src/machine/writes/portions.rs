@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::command_writer::Bookmark;
 use crate::codec::SPARE_BYTES;
 use crate::knobs::Knob;
-use crate::operation::typed::Command;
+use crate::operation::Command;
 
 /// A portion has the bytes for so many slices.
 const SLICES_PER_PORTION: usize = 16;

@@ -17,8 +17,7 @@ use crate::machine::writes::command_writer::{CommandWriter, Flags, HAS_CONDITION
 use crate::machine::writes::condition;
 use crate::machine::writes::limits::{check_ttl, check_value};
 use crate::name::{BucketName, Key};
-use crate::operation::Condition;
-use crate::operation::typed::{Entry, Reply, Write};
+use crate::operation::{Condition, Entry, Reply, Write};
 use crate::types::Version;
 
 pub(super) const FLAGS: u8 = HAS_TTL | HAS_CONDITION | RETURN_PREVIOUS;

@@ -14,7 +14,7 @@ use crate::machine::fields::take_bucket;
 use crate::machine::writes::command_writer::{CommandWriter, Flags};
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::typed::{Reply, Write};
+use crate::operation::{Reply, Write};
 use crate::types::Version;
 
 const REPLACE: u8 = 1 << 5;

@@ -13,9 +13,9 @@ use crate::machine::history::{Beginning, History, Kind, Mark, Position, Step};
 use crate::machine::record::{Bucket, Lineage, ValueHeader, ValueRecord};
 use crate::machine::writes::history::check_keep;
 use crate::name::{BucketName, Key};
+use crate::operation::Reply;
 use crate::operation::keyspace::Lease;
 use crate::operation::keyspace::locks::Attributes;
-use crate::operation::typed::Reply;
 use crate::types::Version;
 
 /// More versions than a restore writes, and than the bucket that it replaces gets meanwhile.

@@ -8,8 +8,7 @@
 
 use crate::machine::applier::Applier;
 use crate::name::BucketName;
-use crate::operation::Owner;
-use crate::operation::typed::Reply;
+use crate::operation::{Owner, Reply};
 
 impl Applier<'_> {
     pub(super) fn open_session(&mut self, owner: Option<Owner>, bucket: &BucketName) -> Reply {

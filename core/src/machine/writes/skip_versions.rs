@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::machine::applier::{Applier, Outcome};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::mutation::{Mutation, is_on};
-use crate::operation::typed::{Reply, Write};
+use crate::operation::{Reply, Write};
 use crate::types::Version;
 
 /// Members refuse snapshots with versions from 2^62. This limit stays far below that.

@@ -15,8 +15,7 @@ use crate::machine::fields::{take_count, take_key};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch, condition};
 use crate::name::{BucketName, Key};
-use crate::operation::typed::{Reply, Write};
-use crate::operation::{BatchOp, Condition, OpResult};
+use crate::operation::{BatchOp, Condition, OpResult, Reply, Write};
 use crate::types::Version;
 
 pub(super) fn encode(compare: &[(Key, Condition)], success: &[BatchOp], failure: &[BatchOp], out: &mut CommandWriter) {

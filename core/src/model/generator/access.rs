@@ -1,9 +1,9 @@
 //! The writes of the system group: members, users and roles, and the settings of the backup.
 
 use super::Generator;
-use crate::internal::Write;
 use crate::model::rules::FORMER_USERS;
 use crate::name::KeyRange;
+use crate::operation::Write;
 use crate::system::access::{
     AccessChange, Buckets, ClaimRule, GrantTime, Grantee, Home, Issuer, KeyGrant, KeySource, Level, Logouts, Record,
     RecordName, Residence, Role, Session, User,

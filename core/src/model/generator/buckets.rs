@@ -1,10 +1,10 @@
 //! Writes that create, drop and rename buckets, and change their settings.
 
 use super::Generator;
-use crate::internal::{LimitsChange, Write};
 use crate::limits::{HISTORY_FOREVER_MS, HISTORY_MS_MAX};
-use crate::operation::Moment;
+use crate::machine::settings::LimitsChange;
 use crate::operation::keyspace::KeyspaceWrite;
+use crate::operation::{Moment, Write};
 use crate::types::Version;
 
 impl Generator<'_> {

@@ -8,10 +8,10 @@ use crate::collection::operation::{ProgramBuilder, Verb};
 use crate::collection::parts::Parts;
 use crate::collection::write::{Expected, Step};
 use crate::collection::{Collection, Edits, Element, Failure, Kind, Pages, Part};
-use crate::internal::Write;
 use crate::machine::LoggedRound;
 use crate::model::state::{self, Content};
 use crate::name::Key;
+use crate::operation::Write;
 use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 

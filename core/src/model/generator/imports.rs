@@ -1,10 +1,9 @@
 //! The steps of imports from Redis and from etcd. An import can be abandoned, or taken over by another.
 
 use super::Generator;
-use crate::internal::Write;
 use crate::operation::keyspace::{FIRST_VERSION, ImportStep, ImportedChange, KeyspaceWrite, Lease};
 use crate::operation::replication::{ReplicationStep, Token, staged_name};
-use crate::operation::{Entry, KeyValue};
+use crate::operation::{Entry, KeyValue, Write};
 use crate::types::Version;
 
 impl Generator<'_> {
@@ -68,12 +67,7 @@ impl Generator<'_> {
         let copied = |key: bytes::Bytes| {
             let number = u64::from(key[0]) + key.len() as u64;
             let version = Version(1 + number % version.0);
-            KeyValue::new(
-                Entry { value: key.clone(), key, version, ttl_ms: None },
-                Version(1),
-                1 + number % 2,
-                number % 3,
-            )
+            KeyValue::new(Entry::plain(key.clone(), key, version, None), Version(1), 1 + number % 2, number % 3)
         };
         // The first revision of etcd has no keys.
         self.dice.several(0, if version > FIRST_VERSION { 3 } else { 0 }, || copied(self.key().as_bytes().clone()))

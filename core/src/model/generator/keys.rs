@@ -4,11 +4,10 @@ use bytes::Bytes;
 
 use super::Generator;
 use crate::collection::{Kind, Summary};
-use crate::internal::Write;
 use crate::machine::CARRIED_TTL;
 use crate::machine::eviction::mark_default_ttls;
 use crate::name::{Key, KeyRange};
-use crate::operation::{BatchOp, Condition, Transaction, TransactionOp};
+use crate::operation::{BatchOp, Condition, Transaction, TransactionOp, Write};
 use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 

@@ -1,10 +1,9 @@
 //! Transactions, the leases of etcd's API, and the sessions and locks of Consul's.
 
 use super::Generator;
-use crate::internal::Write;
 use crate::operation::keyspace::locks::{Action, Behavior, Guard, GuardedOp, LockSession, Locking};
 use crate::operation::keyspace::{KeyspaceWrite, Query, SortField};
-use crate::operation::{Comparison, Operand, RangeRead, Relation, Transaction, TransactionOp};
+use crate::operation::{Comparison, Operand, RangeRead, Relation, Transaction, TransactionOp, Write};
 use crate::types::Version;
 
 impl Generator<'_> {

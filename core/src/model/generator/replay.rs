@@ -2,8 +2,8 @@
 
 use super::Generator;
 use crate::codec::Codec;
-use crate::internal::Write;
 use crate::machine::inspection::{Beginning, ReplayStep, StoredKind};
+use crate::operation::Write;
 use crate::operation::keyspace::locks::Attributes;
 use crate::types::Version;
 

@@ -3,14 +3,13 @@
 use bytes::Bytes;
 
 use super::Model;
-use crate::internal::Reply;
 use crate::limits::BUCKETS_PER_GROUP_MAX;
 use crate::machine::choices::Choice;
 use crate::machine::settings::LimitsChange;
 use crate::model::refusal::{Why, require};
 use crate::model::state::{Bucket, ChangeKind, Note, Protection, Value};
 use crate::name::{BucketName, KeyRange};
-use crate::operation::BucketInfo;
+use crate::operation::{BucketInfo, Reply};
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::types::Version;
 use crate::wire::format::{FORMAT_WITH_FORKS, corrections};

@@ -10,12 +10,11 @@ use crate::collection::operation::{Operation, Returned, Verb};
 use crate::collection::parts::Parts;
 use crate::collection::write::Step;
 use crate::collection::{Edits, Kind, Summary};
-use crate::internal::Reply;
 use crate::machine::{LoggedReplies, LoggedRound};
 use crate::model::refusal::{Why, require};
 use crate::model::state::{Answer, ChangeKind, Collection, Content, Event, Note, Value};
 use crate::name::BucketName;
-use crate::operation::BatchOp;
+use crate::operation::{BatchOp, Reply};
 use crate::types::Version;
 
 /// A collection with the time at which its key expires.

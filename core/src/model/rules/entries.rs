@@ -4,15 +4,14 @@ use super::{Expected, Model};
 use crate::codec::Codec;
 use crate::collection::operation;
 use crate::error::Error;
-use crate::internal::{Command, Reply, Write};
 use crate::machine::LoggedReplies;
 use crate::machine::choices::Choice;
 use crate::machine::inspection::DecodedEntry;
 use crate::model::refusal::Why;
 use crate::model::state::{Answer, Event};
-use crate::operation::HistoryInfo;
 use crate::operation::key_uses::{Keys, UsesKeys};
 use crate::operation::keyspace::KeyspaceWrite;
+use crate::operation::{Command, HistoryInfo, Reply, Write};
 use crate::wire::format::{FORMAT_WITH_BOUNDS, corrections};
 
 /// No limit on sizes is lower than this, except those of a logged round.

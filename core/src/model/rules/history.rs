@@ -5,14 +5,13 @@ use imbl::OrdMap;
 
 use super::Model;
 use crate::archive::unfinished_buckets::is_unfinished;
-use crate::internal::Reply;
 use crate::limits::{HISTORY_MS_MAX, HISTORY_PER_BOUND};
 use crate::machine::inspection::origin_of;
 use crate::model::refusal::{Why, require};
 use crate::model::state::{Answer, Bucket, Change, ChangeKind, History, Note, Value};
 use crate::name::BucketName;
 use crate::operation::keyspace::FIRST_VERSION;
-use crate::operation::{HistoryInfo, Moment};
+use crate::operation::{HistoryInfo, Moment, Reply};
 use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 

@@ -8,7 +8,6 @@ use imbl::OrdMap;
 
 use super::{Model, Outcome};
 use crate::error::Error;
-use crate::internal::{Command, Reply, Write};
 use crate::limits::{
     ERROR_TEXT_BYTES_MAX, IDEMPOTENCY_KEY_MS_MAX, IDEMPOTENCY_KEYS_MAX, SESSION_REPLIES_MAX, SESSIONS_PER_GROUP_MAX,
 };
@@ -17,7 +16,7 @@ use crate::machine::rounds::links::{OF_PREDECESSOR, ROUNDS_KEPT};
 use crate::machine::rounds::receipts::Receipts;
 use crate::model::refusal::{Why, require};
 use crate::model::state::{Answer, KeyedReply, Note, Session};
-use crate::operation::{Condition, OpResult, Owner, WriteId};
+use crate::operation::{Command, Condition, OpResult, Owner, Reply, Write, WriteId};
 use crate::types::Version;
 use crate::wire::format::corrections;
 

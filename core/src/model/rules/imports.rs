@@ -5,10 +5,10 @@ use bytes::Bytes;
 
 use super::Model;
 use super::keys::{Expiry, Ties};
-use crate::internal::Reply;
 use crate::model::refusal::{Why, require};
 use crate::model::state::{Bucket, ChangeKind, Content, History, Value};
 use crate::name::BucketName;
+use crate::operation::Reply;
 use crate::operation::keyspace::{ImportState, ImportStep, ImportedChange};
 use crate::operation::replication::{ETCD, Import, ReplicationStep, Token};
 use crate::types::Version;

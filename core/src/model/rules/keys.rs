@@ -10,14 +10,13 @@ use imbl::OrdMap;
 use super::Model;
 use super::entries::LARGE_BYTES;
 use crate::archive::unfinished_buckets::is_unfinished;
-use crate::internal::{Content as Shown, Entry, Reply};
 use crate::knobs::Knob;
 use crate::limits::{DELETE_STEP_KEYS_MAX, EMPTYINGS_KEPT_MAX, TTL_MS_MAX};
 use crate::model::refusal::{Why, require};
 use crate::model::state::{Answer, Bucket, ChangeKind, Content, Event, Note, Value};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::keyspace::locks::{Attributes, Behavior};
-use crate::operation::{Condition, KeyValue};
+use crate::operation::{Condition, Content as Shown, Entry, KeyValue, Reply};
 use crate::types::Version;
 use crate::wire::format::corrections;
 

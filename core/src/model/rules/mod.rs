@@ -27,9 +27,9 @@ use imbl::{OrdMap, OrdSet, Vector};
 use super::refusal::Why;
 use super::state::{Bucket, Event, KeyedReply, Rounds, State};
 use crate::collection::operation::Returned;
-use crate::internal::Reply;
 use crate::machine::choices::Choice;
 use crate::name::BucketName;
+use crate::operation::Reply;
 use crate::types::{GroupId, NodeId, Term, Version};
 pub(crate) use entries::Outcome;
 

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use super::Model;
 use super::keys::{Expiry, Ties, holds};
 use crate::codec::Codec;
-use crate::internal::Reply;
 use crate::knobs::Knob;
 use crate::limits::{DELETE_RANGE_KEYS_MAX, TTL_MS_MAX};
 use crate::machine::CARRIED_TTL;
@@ -18,7 +17,7 @@ use crate::model::state::{Answer, ChangeKind, Content, Value};
 use crate::name::{BucketName, Key};
 use crate::operation::keyspace::{Found, Outcome, Query, SortField};
 use crate::operation::{
-    BatchOp, Branch, Comparison, Condition, KeyValue, OpResult, Operand, Relation, Transaction, TransactionOp,
+    BatchOp, Branch, Comparison, Condition, KeyValue, OpResult, Operand, Relation, Reply, Transaction, TransactionOp,
     TransactionResult,
 };
 use crate::types::Version;

@@ -4,12 +4,11 @@
 use super::system::NO_MEMBER;
 use super::{Expected, Model};
 use crate::collection::write::Step;
-use crate::internal::{Command, Reply, Write};
 use crate::model::refusal::{Why, require};
 use crate::model::state::Answer;
 use crate::name::{BucketName, KeyRange};
 use crate::operation::keyspace::{FIRST_VERSION, Header, KeyspaceWrite, Outcome};
-use crate::operation::{BatchOp, Transaction, TransactionOp};
+use crate::operation::{BatchOp, Command, Reply, Transaction, TransactionOp, Write};
 use crate::wire::format::{FORMAT_WITH_FORKS, corrections};
 
 impl Model {

@@ -4,7 +4,7 @@
 
 mod events;
 mod import;
-pub(crate) mod locks;
+pub mod locks;
 mod query;
 
 use bytes::Bytes;
@@ -15,9 +15,8 @@ use locks::LockSession;
 pub use query::{Found, Query, SortField};
 
 #[cfg(doc)]
-use super::ExtendedWrite;
-use super::typed::Reply;
-use super::{Branch, Transaction};
+use super::Write;
+use super::{Branch, Reply, Transaction};
 use crate::codec::{Variants, codec};
 #[cfg(doc)]
 use crate::error::Error;
@@ -37,7 +36,7 @@ pub enum KeyspaceWrite {
         /// The wall clock of the node that received the request.
         created_ms: u64,
     },
-    /// Like [`ExtendedWrite::Compact`], but fails if that was done before.
+    /// Like [`Write::Compact`], but fails if that was done before.
     Compact {
         /// The first version to keep.
         to: Version,

@@ -8,7 +8,7 @@
 
 use crate::log::{HardState, Record};
 use crate::machine::entry::EntryCommands;
-use crate::operation::typed::Write;
+use crate::operation::Write;
 use crate::output::{Event, Output};
 use crate::raft::{Configuration, Message, RaftNode};
 use crate::replica::start::raft_config;

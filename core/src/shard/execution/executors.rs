@@ -23,7 +23,7 @@ use crate::limits::REQUESTS_PENDING_MAX;
 use crate::machine::rounds::links::ROUNDS_KEPT;
 use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
-use crate::operation::typed::{Command, ReadOp, Reply, Write};
+use crate::operation::{Command, ReadOp, Reply, Write};
 use crate::output::Output;
 use crate::placement::group_of;
 use crate::replica::Replica;

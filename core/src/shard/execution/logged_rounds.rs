@@ -12,7 +12,7 @@ use crate::executor::{Outcome, Turns};
 use crate::knobs::Knob;
 use crate::machine::rounds::receipts::Receipts;
 use crate::machine::{LoggedReplies, LoggedRound};
-use crate::operation::typed::{Command, Reply, Write};
+use crate::operation::{Command, Reply, Write};
 use crate::output::Output;
 use crate::shard::Shard;
 use crate::types::Tick;

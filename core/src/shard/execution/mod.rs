@@ -21,7 +21,7 @@ use crate::executor::round::{ExecutorName, Queued};
 use crate::executor::{FinishedRound, Message, Outcome, Round, Task};
 #[cfg(doc)]
 use crate::operation::WriteId;
-use crate::operation::typed::{Command, Reply};
+use crate::operation::{Command, Reply};
 use crate::output::{Event, Output};
 use crate::placement::group_of;
 use crate::shard::Shard;

@@ -4,8 +4,7 @@ use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX};
 use crate::name::BucketName;
-use crate::operation::WriteId;
-use crate::operation::typed::Reply;
+use crate::operation::{Reply, WriteId};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::types::GroupId;
 

@@ -13,7 +13,7 @@ use super::*;
 use crate::machine::Machine;
 use crate::machine::entry::EntryBuilder;
 use crate::name::{BucketName, Key};
-use crate::operation::typed::{Command, Write};
+use crate::operation::{Command, Write};
 use crate::storage_jobs::{Committed, StorageWorker};
 use crate::store::MemoryStore;
 use crate::types::{GroupId, Version};

@@ -3,9 +3,9 @@
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
-use crate::internal::{ReadOp, Reply, StorageDone, StorageJob};
 use crate::name::KeyRange;
-use crate::operation::BatchOp;
+use crate::operation::{BatchOp, ReadOp, Reply};
+use crate::storage_jobs::{StorageDone, StorageJob};
 
 const KEYS: u64 = 4_000;
 

@@ -36,7 +36,7 @@ fn is_apply_beyond(job: &StorageJob, applied: LogIndex) -> bool {
 fn after_a_crash_behind_any_batch_the_remaining_jobs_lead_to_the_same_state() {
     let mut whole = worker(MemoryStore::new());
     for job in history() {
-        let done = whole.run(job);
+        let done = whole.perform(job);
         assert!(!matches!(done, StorageDone::Failed(_)), "{done:?}");
     }
     whole.purge_all();
@@ -45,7 +45,7 @@ fn after_a_crash_behind_any_batch_the_remaining_jobs_lead_to_the_same_state() {
     for jobs_done in 0..=history().len() {
         let mut lived = worker(MemoryStore::with_crashes());
         for job in history().into_iter().take(jobs_done) {
-            lived.run(job);
+            lived.perform(job);
         }
         let store = lived.into_store();
         for keep in 0..=store.batches_since_persist() {
@@ -58,7 +58,7 @@ fn after_a_crash_behind_any_batch_the_remaining_jobs_lead_to_the_same_state() {
             for job in history() {
                 let snapshot = matches!(job, StorageJob::SnapshotStage { .. } | StorageJob::SnapshotInstall { .. });
                 if is_apply_beyond(&job, applied) || (snapshot && applied < LogIndex(9)) {
-                    let done = worker.run(job);
+                    let done = worker.perform(job);
                     assert!(!matches!(done, StorageDone::Failed(_)), "{done:?}");
                 }
             }

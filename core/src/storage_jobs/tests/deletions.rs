@@ -8,7 +8,7 @@ use crate::machine::deletions::{Deleted, RoundDeletions, TaskPosition};
 use crate::machine::rounds::links::Link;
 use crate::machine::rounds::receipts::Receipts;
 use crate::name::KeyRange;
-use crate::operation::{BatchOp, typed};
+use crate::operation::BatchOp;
 use crate::types::{Term, Version};
 use crate::wire::format::FORMAT_WITH_BOUNDS;
 
@@ -47,13 +47,13 @@ fn commit(worker: &mut Worker, number: u64, predecessor: Option<u64>, version: V
 fn commit_deletion(worker: &mut Worker, deleted: &'static str, link: Link, version: Version) {
     let steps = vec![Step::Op(BatchOp::Delete { key: key(deleted) })];
     let edits = Edits { adds_data: false, compare: vec![Expected { key: key("queue"), version }], steps };
-    let command = typed::Command { bucket: name(BUCKET), id: None, write: typed::Write::Edits(edits) };
+    let command = Command { bucket: name(BUCKET), id: None, write: Write::Edits(edits) };
     let mut builder = EntryBuilder::new().in_cluster_of(FORMAT_WITH_BOUNDS);
     builder.push_with_receipts(&command, &Receipts { link: Some(link), ..Receipts::default() });
     let commands = builder.finish(0, Stamp::default()).into();
     let index = worker.group(GROUP).unwrap().applied().0 + 1;
     let done =
-        worker.run(StorageJob::Apply { group: GROUP, entries: vec![Committed { commands, ..entry(index, &[]) }] });
+        worker.perform(StorageJob::Apply { group: GROUP, entries: vec![Committed { commands, ..entry(index, &[]) }] });
     assert!(matches!(done, StorageDone::Applied { .. }), "{done:?}");
 }
 

@@ -9,7 +9,7 @@ fn keep(worker: &mut StorageWorker<MemoryStore>) -> DivergentData {
 
 fn keep_with_tail(worker: &mut StorageWorker<MemoryStore>, tail: &[Committed]) -> DivergentData {
     loop {
-        match worker.run(StorageJob::KeepDivergentData { group: GROUP, tail: tail.to_vec(), writes: None }) {
+        match worker.perform(StorageJob::KeepDivergentData { group: GROUP, tail: tail.to_vec(), writes: None }) {
             StorageDone::DivergentDataKept { more: true, .. } => {}
             StorageDone::DivergentDataKept { sum, .. } => return sum,
             other => panic!("{other:?}"),

@@ -73,12 +73,12 @@ fn prepared() -> (StorageWorker<DiskStore>, u64) {
     let expiring = bucket("expiring", Some(9_000), None);
     let commands = [session, create("plain"), expiring, bucket("bounded", None, Some(99))];
     let entries = vec![Committed { wants_replies: true, ..stamped(1, 100, &commands) }];
-    let StorageDone::Applied { replies, .. } = worker.run(StorageJob::Apply { group: GROUP, entries }) else {
+    let StorageDone::Applied { replies, .. } = worker.perform(StorageJob::Apply { group: GROUP, entries }) else {
         panic!("the entry is applied")
     };
     let Ok(Reply::SessionOpened { session, .. }) = replies[0].1[0] else { panic!("{replies:?}") };
     let first = in_session(session, 1, put("plain", "hot", "v"));
-    worker.run(apply_job(2, &[first, put_for("plain", "short", EXPIRY_MS - 100)]));
+    worker.perform(apply_job(2, &[first, put_for("plain", "short", EXPIRY_MS - 100)]));
     (worker, session)
 }
 
@@ -95,10 +95,10 @@ fn read_job(reads: impl IntoIterator<Item = ReadOp>, now_ms: u64) -> StorageJob 
 fn is_done_inline(job: StorageJob) -> bool {
     let ((mut worker, _), (mut other, _)) = (prepared(), prepared());
     let reads = worker.store.reads.get();
-    let done = worker.run_inline(job.clone());
+    let done = worker.perform_inline(job.clone());
     assert_eq!(worker.store.reads.get(), reads, "{job:?}");
     let is_done = done.is_ok();
-    assert_eq!(done.unwrap_or_else(|job| worker.run(job)), other.run(job));
+    assert_eq!(done.unwrap_or_else(|job| worker.perform(job)), other.perform(job));
     assert_eq!(worker.store.data.pairs(), other.store.data.pairs());
     is_done
 }
@@ -143,8 +143,8 @@ fn a_put_is_left_to_the_thread_if_watchers_want_previous_values_or_are_many() {
         let (bucket, range) = (name("plain"), KeyRange::default());
         let from = Some(Version(worker.group(GROUP).unwrap().version().0 + 1));
         let watch = ChangesRead { bucket, range, from, waits: true, with_previous, bytes_max: 99 };
-        worker.run(read_job(vec![ReadOp::Changes(Box::new(watch)); watchers], 0));
-        let done = worker.run_inline(apply_job(NEXT, &[put("plain", "k", "v")]));
+        worker.perform(read_job(vec![ReadOp::changes(Box::new(watch)); watchers], 0));
+        let done = worker.perform_inline(apply_job(NEXT, &[put("plain", "k", "v")]));
         assert_eq!(done.is_ok(), is_done, "{watchers} watchers");
     }
 }
@@ -153,5 +153,5 @@ fn a_put_is_left_to_the_thread_if_watchers_want_previous_values_or_are_many() {
 fn a_put_is_left_to_the_thread_if_the_store_would_wait() {
     let (mut worker, _) = prepared();
     worker.store.is_full = true;
-    assert!(worker.run_inline(apply_job(NEXT, &[put("plain", "k", "v")])).is_err());
+    assert!(worker.perform_inline(apply_job(NEXT, &[put("plain", "k", "v")])).is_err());
 }

@@ -6,12 +6,10 @@ use super::snapshots::{target, transfer};
 use super::*;
 use crate::machine::entry::put_command;
 use crate::machine::pieces::Piece;
-use crate::operation::BatchOp;
-use crate::operation::typed::Reply;
+use crate::operation::{BatchOp, Reply};
 use crate::scheduler::storage::{StorageRequest, StorageSchedule};
-use crate::storage_jobs::StateView;
 use crate::storage_jobs::inspection::AtRest;
-use crate::storage_jobs::job;
+use crate::storage_jobs::{StateView, job};
 
 const KEYS: usize = 3_000;
 
@@ -78,7 +76,7 @@ fn the_next_term_discards_the_pieces() {
 #[test]
 fn a_persist_in_a_pause_has_the_former_position_of_the_paused_group() {
     let mut replica = worker(MemoryStore::new());
-    replica.run(StorageJob::Apply { group: GROUP, entries: vec![entry(1, &[])] });
+    replica.perform(StorageJob::Apply { group: GROUP, entries: vec![entry(1, &[])] });
     let state =
         |worker: &mut StorageWorker<MemoryStore>| (worker.perform(job::StorageJob::Persist), worker.positions());
     let before = state(&mut replica);
@@ -102,7 +100,7 @@ fn other_groups_go_on_in_the_pauses_and_views_lack_the_large_write() {
     let done = StorageWorker::perform_long(&paused, job.clone(), &mut |_| {
         let mut worker = paused.try_lock().unwrap();
         pauses += 1;
-        worker.run(StorageJob::Apply { group: GroupId(0), entries: vec![entry(pauses, &[])] });
+        worker.perform(StorageJob::Apply { group: GroupId(0), entries: vec![entry(pauses, &[])] });
         let view = worker.view().unwrap();
         assert_eq!([GroupId(0), GROUP].map(|group| view.applied(group).unwrap().0), [pauses, 0]);
         assert_eq!(count_keys(&view), 0);

@@ -22,7 +22,7 @@ fn applies_with(worker: &mut StorageWorker<MemoryStore>, term: u64, receipts: Re
     builder.push_with_receipts(&Command { write, ..create("default") }.into(), &receipts);
     let (commands, index) = (builder.finish(0, Stamp::default()).into(), worker.group(GROUP).unwrap().applied().0 + 1);
     let entries = vec![Committed { commands, term: Term(term), wants_replies: true, ..entry(index, &[]) }];
-    let done = worker.run(StorageJob::Apply { group: GROUP, entries });
+    let done = worker.perform(StorageJob::Apply { group: GROUP, entries });
     let StorageDone::Applied { replies, .. } = done else { panic!("{done:?}") };
     let Ok(Reply::Txn { succeeded, .. }) = replies[0].1[0] else { panic!("{replies:?}") };
     succeeded

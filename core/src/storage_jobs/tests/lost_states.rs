@@ -38,13 +38,13 @@ fn a_lost_state_keeps_its_log_until_a_snapshot_replaces_it() {
     let machine = lost.group(GROUP).unwrap();
     assert!(machine.is_lost() && machine.applied() == LogIndex(10), "the log begins behind the known position");
     lost.apply_next(&[put("default", "k", "v")]);
-    let kept = |worker: &mut StorageWorker<MemoryStore>| match worker.run(StorageJob::Persist) {
+    let kept = |worker: &mut StorageWorker<MemoryStore>| match worker.perform(StorageJob::Persist) {
         StorageDone::Persisted { applied } => applied.into_iter().find(|(group, _)| *group == GROUP).unwrap().1,
         done => panic!("{done:?}"),
     };
     assert_eq!(kept(&mut lost), LogIndex(0));
     let scrub = StorageJob::Scrub { group: GROUP, index: LogIndex(11), position: Bytes::new(), bytes_max: 1 };
-    assert!(matches!(lost.run(scrub), StorageDone::Scrubbed { digest: None, .. }), "a lost state has no digest");
+    assert!(matches!(lost.perform(scrub), StorageDone::Scrubbed { digest: None, .. }), "a lost state has no digest");
 
     let mut source = source();
     transfer(&mut source, &mut lost, 1 << 20);

@@ -108,26 +108,27 @@ impl StorageWorker<MemoryStore> {
     fn apply_at(&mut self, clock_ms: u64, commands: &[Command]) {
         let next = self.group(GROUP).unwrap().applied().0 + 1;
         let entries = vec![stamped(next, clock_ms, commands)];
-        let done = self.run(StorageJob::Apply { group: GROUP, entries });
+        let done = self.perform(StorageJob::Apply { group: GROUP, entries });
         assert!(matches!(done, StorageDone::Applied { index, .. } if index.0 == next), "{done:?}");
     }
 
     fn purge_all(&mut self) {
-        while self.run(StorageJob::Purge { group: GROUP, limit: 3 })
-            == (StorageDone::Purged { group: GROUP, more: true, bounds: None })
-        {}
+        while matches!(
+            self.perform(StorageJob::Purge { group: GROUP, limit: 3 }),
+            StorageDone::Purged { more: true, bounds: None, .. }
+        ) {}
     }
 
     /// Reads all chunks of a snapshot.
     fn snapshot(&mut self, bytes_max: usize) -> (SnapshotMeta, Vec<Bytes>) {
         let ticket = Ticket(77);
-        let StorageDone::SnapshotOpened { meta, .. } = self.run(StorageJob::SnapshotOpen { group: GROUP, ticket })
+        let StorageDone::SnapshotOpened { meta, .. } = self.perform(StorageJob::SnapshotOpen { group: GROUP, ticket })
         else {
             panic!("not opened")
         };
         let mut chunks = Vec::new();
         loop {
-            match self.run(StorageJob::SnapshotRead { ticket, bytes_max }) {
+            match self.perform(StorageJob::SnapshotRead { ticket, bytes_max }) {
                 StorageDone::SnapshotChunk { data, last, .. } => {
                     chunks.push(data);
                     if last {
@@ -137,13 +138,13 @@ impl StorageWorker<MemoryStore> {
                 other => panic!("{other:?}"),
             }
         }
-        assert_eq!(self.run(StorageJob::SnapshotClose { ticket }), StorageDone::SnapshotClosed);
+        assert_eq!(self.perform(StorageJob::SnapshotClose { ticket }), StorageDone::SnapshotClosed);
         (meta, chunks)
     }
 
     /// Stages a chunk. Returns why it was refused, if it was.
     fn stage(&mut self, chunk: u64, data: &Bytes) -> Option<String> {
-        match self.run(StorageJob::SnapshotStage { group: GROUP, origin: origin(), chunk, data: data.clone() }) {
+        match self.perform(StorageJob::SnapshotStage { group: GROUP, origin: origin(), chunk, data: data.clone() }) {
             StorageDone::SnapshotStaged { refused, chunk: answered, .. } => {
                 assert_eq!(answered, chunk);
                 refused
@@ -153,7 +154,7 @@ impl StorageWorker<MemoryStore> {
     }
 
     fn install(&mut self, meta: &SnapshotMeta) {
-        let done = self.run(StorageJob::SnapshotInstall { group: GROUP, meta: meta.clone() });
+        let done = self.perform(StorageJob::SnapshotInstall { group: GROUP, meta: meta.clone() });
         let clock = self.group(GROUP).unwrap().clock();
         assert_eq!(done, StorageDone::SnapshotInstalled { group: GROUP, meta: meta.clone(), clock, members: None });
     }
@@ -170,20 +171,20 @@ fn a_persist_reports_the_applied_index_of_every_group() {
     worker.apply_next(&[]);
     assert_eq!(worker.store().batches_since_persist(), 2);
     let applied = vec![(GroupId(0), LogIndex(0)), (GROUP, LogIndex(2))];
-    assert_eq!(worker.run(StorageJob::Persist), StorageDone::Persisted { applied });
+    assert_eq!(worker.perform(StorageJob::Persist), StorageDone::Persisted { applied });
     assert_eq!(worker.store().batches_since_persist(), 0);
 }
 
 #[test]
 fn a_job_for_a_group_of_another_shard_fails() {
     let mut worker = worker(MemoryStore::new());
-    let done = worker.run(StorageJob::Purge { group: GroupId(9), limit: 1 });
+    let done = worker.perform(StorageJob::Purge { group: GroupId(9), limit: 1 });
     assert!(matches!(done, StorageDone::Failed(_)));
 }
 
 #[test]
 fn no_job_succeeds_after_a_failed_one() {
     let mut worker = worker(MemoryStore::new());
-    worker.run(StorageJob::Purge { group: GroupId(9), limit: 1 });
-    assert!(matches!(worker.run(StorageJob::Persist), StorageDone::Failed(_)));
+    worker.perform(StorageJob::Purge { group: GroupId(9), limit: 1 });
+    assert!(matches!(worker.perform(StorageJob::Persist), StorageDone::Failed(_)));
 }

@@ -59,9 +59,9 @@ fn persisting() -> StorageWorker<SlowStore> {
     let store = SlowStore::default();
     let machine = Machine::load(&store, GROUP, GROUPS).unwrap();
     let mut worker = StorageWorker::new(store, [machine], 1);
-    worker.run(apply_job(1, &[]));
-    assert_eq!(worker.run(StorageJob::Persist), StorageDone::Persisting);
-    worker.run(apply_job(2, &[]));
+    worker.perform(apply_job(1, &[]));
+    assert_eq!(worker.perform(StorageJob::Persist), StorageDone::Persisting);
+    worker.perform(apply_job(2, &[]));
     worker
 }
 
@@ -72,7 +72,7 @@ fn persisted(index: u64) -> StorageDone {
 #[test]
 fn a_persist_only_covers_the_entries_before_its_beginning() {
     let mut worker = persisting();
-    let answers = [(); 3].map(|()| worker.run(StorageJob::Persist));
+    let answers = [(); 3].map(|()| worker.perform(StorageJob::Persist));
     assert_eq!(answers, [persisted(1), StorageDone::Persisting, persisted(2)]);
 }
 
@@ -80,11 +80,11 @@ fn a_persist_only_covers_the_entries_before_its_beginning() {
 fn a_persist_does_not_report_a_state_that_was_replaced_meanwhile() {
     let mut worker = persisting();
     worker.wipe(GROUP).unwrap();
-    let answers = [(); 2].map(|()| worker.run(StorageJob::Persist));
+    let answers = [(); 2].map(|()| worker.perform(StorageJob::Persist));
     assert_eq!(answers, [StorageDone::Persisting, persisted(0)]);
 }
 
 #[test]
 fn waiting_for_a_persist_covers_all_entries() {
-    assert_eq!(persisting().persist_and_wait(), persisted(2));
+    assert_eq!(persisting().persist_all(), persisted(2));
 }

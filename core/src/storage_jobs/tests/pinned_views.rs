@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::*;
 use crate::error::Error;
-use crate::internal::{ReadOp, Reply};
 use crate::name::KeyRange;
+use crate::operation::{ReadOp, Reply};
 use crate::storage_jobs::{Reader, StateView};
 use crate::store::{MemoryView, Pinned, Read, Store, StoreError};
 

@@ -13,7 +13,7 @@ use crate::types::ViewId;
 impl StorageWorker<MemoryStore> {
     fn reply_to(&mut self, op: ReadOp, now_ms: u64) -> Result<Reply, Error> {
         let job = StorageJob::Read { group: GROUP, reads: vec![(Ticket(3), op)], now_ms, clock_ms: 0 };
-        match self.run(job) {
+        match self.perform(job) {
             StorageDone::Read { mut results, .. } if results.len() == 1 && results[0].0 == Ticket(3) => {
                 results.remove(0).1
             }
@@ -187,14 +187,14 @@ fn a_new_scan_closes_the_most_idle_view() {
 fn a_get_with_a_limit_returns_no_larger_reply() {
     let mut worker = worker(MemoryStore::new());
     worker.apply_next(&[put("default", "k", "value")]);
-    let get = |bytes_max| ReadOp::GetUpTo { bucket: BucketName::DEFAULT, key: key("k"), bytes_max };
+    let get = |bytes_max| ReadOp::Get { bucket: BucketName::DEFAULT, key: key("k"), bytes_max };
     assert!(matches!(worker.reply_to(get(6), 0), Ok(Reply::Entry(Some(entry))) if entry.value == "value"));
-    assert_eq!(worker.reply_to(get(5), 0), Ok(Reply::TooLarge { bytes: 6, read: get(5) }));
-    let absent = ReadOp::GetUpTo { bucket: BucketName::DEFAULT, key: key("x"), bytes_max: 0 };
+    assert_eq!(worker.reply_to(get(5), 0), Ok(Reply::TooLarge { bytes: 6, read: get(5).into() }));
+    let absent = ReadOp::Get { bucket: BucketName::DEFAULT, key: key("x"), bytes_max: 0 };
     assert_eq!(worker.reply_to(absent, 0), Ok(Reply::Entry(None)));
-    let many = |bytes_max| ReadOp::GetManyUpTo { bucket: BucketName::DEFAULT, keys: vec![key("k"); 3], bytes_max };
+    let many = |bytes_max| ReadOp::GetMany { bucket: BucketName::DEFAULT, keys: vec![key("k"); 3], bytes_max };
     assert!(matches!(worker.reply_to(many(18), 0), Ok(Reply::Entries(entries)) if entries.len() == 3));
-    assert_eq!(worker.reply_to(many(17), 0), Ok(Reply::TooLarge { bytes: 18, read: many(17) }));
+    assert_eq!(worker.reply_to(many(17), 0), Ok(Reply::TooLarge { bytes: 18, read: many(17).into() }));
 }
 
 #[test]
@@ -207,15 +207,14 @@ fn a_scan_of_a_missing_bucket_is_refused() {
 #[test]
 fn entries_are_in_the_order_of_the_requested_keys() {
     let mut worker = filled(3);
-    let get = |at| ReadOp::Get { bucket: BucketName::DEFAULT, key: key(at) };
+    let get = |at| ReadOp::get(BucketName::DEFAULT, key(at));
     let value = |reply| match reply {
         Ok(Reply::Entry(entry)) => entry.map(|entry: Entry| entry.value),
         other => panic!("{other:?}"),
     };
     assert_eq!(value(worker.reply_to(get("00001"), 0)), Some("v1".into()));
     assert_eq!(value(worker.reply_to(get("x"), 0)), None);
-    let many =
-        ReadOp::GetMany { bucket: BucketName::DEFAULT, keys: vec![key("00002"), key("x"), key("00000"), key("00002")] };
+    let many = ReadOp::get_many(BucketName::DEFAULT, vec![key("00002"), key("x"), key("00000"), key("00002")]);
     let Ok(Reply::Entries(entries)) = worker.reply_to(many, 0) else { panic!("no entries") };
     let values: Vec<_> = entries.iter().map(|entry| entry.as_ref().map(|entry| entry.value.clone())).collect();
     assert_eq!(values, [Some("v2".into()), None, Some("v0".into()), Some("v2".into())]);

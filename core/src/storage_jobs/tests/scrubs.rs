@@ -12,7 +12,7 @@ fn digests(worker: &mut StorageWorker<MemoryStore>, bytes_max: u64) -> Vec<Diges
     let index = worker.group(GROUP).unwrap().applied();
     let (mut position, mut digests) = (Bytes::new(), Vec::new());
     loop {
-        let done = worker.run(StorageJob::Scrub { group: GROUP, index, position, bytes_max });
+        let done = worker.perform(StorageJob::Scrub { group: GROUP, index, position, bytes_max });
         let StorageDone::Scrubbed { digest: Some(digest), .. } = done else { panic!("{done:?}") };
         let next = digest.next.clone();
         digests.push(digest);
@@ -37,7 +37,7 @@ fn equal_states_have_equal_digests_in_different_stores() {
         assert!(parts.iter().all(|part| part.bytes <= bytes_max.max(200)) && whole > 1_000, "{parts:?}");
     }
     let other = StorageJob::Scrub { group: GROUP, index: LogIndex(42), position: Bytes::new(), bytes_max: 1 };
-    assert!(matches!(source.run(other), StorageDone::Scrubbed { digest: None, .. }), "the applied index is 43");
+    assert!(matches!(source.perform(other), StorageDone::Scrubbed { digest: None, .. }), "the applied index is 43");
 }
 
 #[test]

@@ -20,7 +20,7 @@ pub(super) fn source() -> StorageWorker<MemoryStore> {
     }
     worker.apply_next(&[put("a-first", "k", "v"), drop_bucket("gone")]);
     let change = Committed { configuration: Some(Bytes::from_static(b"configuration")), ..entry(43, &[]) };
-    let done = worker.run(StorageJob::Apply { group: GROUP, entries: vec![change] });
+    let done = worker.perform(StorageJob::Apply { group: GROUP, entries: vec![change] });
     assert!(matches!(done, StorageDone::Applied { purge: true, .. }));
     worker
 }
@@ -113,12 +113,12 @@ fn a_snapshot_shows_the_state_of_its_opening() {
     let mut from = source();
     let before = from.hash();
     let ticket = Ticket(1);
-    from.run(StorageJob::SnapshotOpen { group: GROUP, ticket });
+    from.perform(StorageJob::SnapshotOpen { group: GROUP, ticket });
     from.apply_next(&[put("two", "later", "x"), drop_bucket("a-first"), put("default", "k1", "later")]);
     from.purge_all();
     let mut to = target();
     let StorageDone::SnapshotChunk { data, last: true, .. } =
-        from.run(StorageJob::SnapshotRead { ticket, bytes_max: 1 << 20 })
+        from.perform(StorageJob::SnapshotRead { ticket, bytes_max: 1 << 20 })
     else {
         panic!("not in one chunk")
     };
@@ -139,7 +139,7 @@ fn the_present_state_serves_while_a_snapshot_is_received() {
     let mut control = target();
     for (at, chunk) in chunks.iter().enumerate() {
         assert_eq!(to.stage(at as u64, chunk), None);
-        to.run(StorageJob::Purge { group: GROUP, limit: 100 });
+        to.perform(StorageJob::Purge { group: GROUP, limit: 100 });
         for worker in [&mut to, &mut control] {
             worker.apply_next(&[put("other", "k", format!("{at}"))]);
         }
@@ -293,7 +293,7 @@ fn the_progress_of_a_staged_snapshot_is_never_ahead_of_its_chunks() {
     let (meta, chunks) = source().snapshot(100);
     for keep in 0..=chunks.len() {
         let mut to = target();
-        to.run(StorageJob::Persist);
+        to.perform(StorageJob::Persist);
         for (at, chunk) in chunks.iter().enumerate() {
             assert_eq!(to.stage(at as u64, chunk), None);
         }
@@ -320,7 +320,7 @@ fn a_snapshot_that_is_given_up_leaves_no_keys() {
     assert_eq!(to.stage(1, &chunks[1]), None);
     for _ in 0..2 {
         assert_eq!(
-            to.run(StorageJob::SnapshotForget { group: GROUP }),
+            to.perform(StorageJob::SnapshotForget { group: GROUP }),
             StorageDone::SnapshotForgotten { group: GROUP }
         );
         to.purge_all();
@@ -354,8 +354,12 @@ fn a_snapshot_with_a_damaged_progress_record_is_received_again() {
 fn a_snapshot_of_another_group_is_refused() {
     let (_, chunks) = source().snapshot(1 << 20);
     let mut to = target();
-    let done =
-        to.run(StorageJob::SnapshotStage { group: GroupId(0), origin: origin(), chunk: 0, data: chunks[0].clone() });
+    let done = to.perform(StorageJob::SnapshotStage {
+        group: GroupId(0),
+        origin: origin(),
+        chunk: 0,
+        data: chunks[0].clone(),
+    });
     assert!(matches!(done, StorageDone::SnapshotStaged { refused: Some(_), .. }));
 }
 
@@ -367,7 +371,7 @@ fn an_incomplete_or_different_snapshot_is_not_installed() {
     for (at, chunk) in chunks.iter().enumerate().take(chunks.len() - 1) {
         assert_eq!(to.stage(at as u64, chunk), None);
     }
-    let done = to.run(StorageJob::SnapshotInstall { group: GROUP, meta: meta.clone() });
+    let done = to.perform(StorageJob::SnapshotInstall { group: GROUP, meta: meta.clone() });
     assert!(matches!(done, StorageDone::Failed(_)));
     assert_eq!(to.hash(), before);
     let mut to = target();
@@ -375,7 +379,7 @@ fn an_incomplete_or_different_snapshot_is_not_installed() {
         assert_eq!(to.stage(at as u64, chunk), None);
     }
     let other = SnapshotMeta { index: LogIndex(44), ..meta };
-    assert!(matches!(to.run(StorageJob::SnapshotInstall { group: GROUP, meta: other }), StorageDone::Failed(_)));
+    assert!(matches!(to.perform(StorageJob::SnapshotInstall { group: GROUP, meta: other }), StorageDone::Failed(_)));
 }
 
 #[test]
@@ -391,11 +395,11 @@ fn an_installation_closes_the_scans_of_its_group() {
         keys_only: true,
     };
     let read = |op| StorageJob::Read { group: GROUP, reads: vec![(Ticket(1), op)], now_ms: 0, clock_ms: 0 };
-    let StorageDone::Read { results, .. } = to.run(read(scan)) else { panic!("no page") };
+    let StorageDone::Read { results, .. } = to.perform(read(scan)) else { panic!("no page") };
     let Ok(Reply::Page(page)) = &results[0].1 else { panic!("no page") };
     let view = page.next.unwrap();
     transfer(&mut source(), &mut to, 1 << 20);
-    match to.run(read(ReadOp::ScanNext { view })) {
+    match to.perform(read(ReadOp::ScanNext { view })) {
         StorageDone::Read { results, .. } => {
             assert!(
                 matches!(&results[0].1, Err(Error::Compacted(text)) if text.contains("start a new scan after key b\"01023\"")),
@@ -434,13 +438,14 @@ fn a_purge_does_not_touch_the_other_groups() {
     for (group, bucket) in (1..=3).zip(&names) {
         let commands = [create(bucket), put(bucket, "k", "v")];
         let job = StorageJob::Apply { group: GroupId(group), entries: vec![entry(1, &commands)] };
-        assert!(matches!(worker.run(job), StorageDone::Applied { .. }));
+        assert!(matches!(worker.perform(job), StorageDone::Applied { .. }));
     }
     let hashes = [1, 3].map(|group| worker.state_hash(GroupId(group)).unwrap());
     worker.wipe(GroupId(2)).unwrap();
-    while worker.run(StorageJob::Purge { group: GroupId(2), limit: 1 })
-        == (StorageDone::Purged { group: GroupId(2), more: true, bounds: None })
-    {}
+    while matches!(
+        worker.perform(StorageJob::Purge { group: GroupId(2), limit: 1 }),
+        StorageDone::Purged { more: true, bounds: None, .. }
+    ) {}
     assert_eq!([1, 3].map(|group| worker.state_hash(GroupId(group)).unwrap()), hashes);
     assert_eq!(worker.store().len(), 3 + 2 + 2);
     assert!(worker.store().get(&crate::machine::keys::meta(GroupId(2))).unwrap().is_some());

@@ -32,7 +32,7 @@ fn an_entry_lets_few_large_values_expire_unless_its_format_is_older() {
         let mut worker = with_large_values();
         let stamp = |worker: &mut StorageWorker<MemoryStore>| {
             let next = worker.group(GROUP).unwrap().applied().0 + 1;
-            worker.run(StorageJob::Apply { group: GROUP, entries: vec![stamped_in(format, next, 100, &[])] });
+            worker.perform(StorageJob::Apply { group: GROUP, entries: vec![stamped_in(format, next, 100, &[])] });
             stored_values(worker)
         };
         assert_eq!(stamp(&mut worker), left);
@@ -45,7 +45,7 @@ fn an_entry_lets_few_large_values_expire_unless_its_format_is_older() {
 fn a_step_of_the_purge_reads_few_large_values() {
     let mut worker = with_large_values();
     worker.apply_next(&[drop_bucket("b")]);
-    worker.run(StorageJob::Purge { group: GROUP, limit: 512 });
+    worker.perform(StorageJob::Purge { group: GROUP, limit: 512 });
     assert_eq!(stored_values(&worker), KEYS - STEP_BYTES_MAX / VALUE_BYTES);
     worker.purge_all();
     assert_eq!(stored_values(&worker), 0);

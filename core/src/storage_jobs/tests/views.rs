@@ -14,13 +14,13 @@ fn view_of(worker: &StorageWorker<MemoryStore>) -> Arc<StateView> {
 }
 
 fn start_slow(reader: &mut Reader, view: &StateView, read: ReadOp) -> SlowRead {
-    let mut started = reader.start(view, GROUP, vec![(Ticket(1), read)], (0, 0)).unwrap();
+    let mut started = reader.begin(view, GROUP, vec![(Ticket(1), read)], (0, 0)).unwrap();
     assert!(started.results.is_empty());
     started.slow.remove(0)
 }
 
 fn page(reader: &mut Reader, view: &Arc<StateView>, read: SlowRead) -> Page {
-    match reader.finish(read.run(view), 0).unwrap() {
+    match reader.complete(read.run(view), 0).unwrap() {
         (_, Ok(Reply::Page(page))) => page,
         other => panic!("{other:?}"),
     }
@@ -38,8 +38,8 @@ fn a_view_keeps_its_buckets_and_its_keys() {
     let slow = start_slow(&mut reader, &view, scan("b"));
     worker.apply_next(&[drop_bucket("b")]);
     worker.purge_all();
-    let get = || vec![(Ticket(2), ReadOp::Get { bucket: name("b"), key: key("k") })];
-    let mut answer = |view: &StateView| reader.start(view, GROUP, get(), (0, 0)).unwrap().results.remove(0).1;
+    let get = || vec![(Ticket(2), ReadOp::get(name("b"), key("k")))];
+    let mut answer = |view: &StateView| reader.begin(view, GROUP, get(), (0, 0)).unwrap().results.remove(0).1;
     assert!(matches!(answer(&view), Ok(Reply::Entry(Some(entry))) if entry.value == "v"));
     assert_eq!(answer(&view_of(&worker)), Err(Error::BucketNotFound("b".to_owned())));
     assert_eq!(view.applied(GROUP), Some(LogIndex(1)));
@@ -50,12 +50,12 @@ fn a_view_keeps_its_buckets_and_its_keys() {
 fn a_read_on_a_later_view_reports_no_more_time_than_was_given() {
     let mut worker = worker(MemoryStore::new());
     let (mut reader, view) = (worker.new_reader(), view_of(&worker));
-    let get = ReadOp::GetMany { bucket: name("default"), keys: vec![key("k"); 500] };
+    let get = ReadOp::get_many(name("default"), vec![key("k"); 500]);
     let [scan, get] = [scan("default"), get].map(|read| start_slow(&mut reader, &view, read));
     worker.apply_at(300, &[put_for("default", "k", 1_000)]);
     let later = view_of(&worker);
     assert_eq!(page(&mut reader, &later, scan).entries[0].ttl_ms, Some(1_000));
-    let (_, Ok(Reply::Entries(entries))) = reader.finish(get.run(&later), 0).unwrap() else { panic!("no entries") };
+    let (_, Ok(Reply::Entries(entries))) = reader.complete(get.run(&later), 0).unwrap() else { panic!("no entries") };
     assert_eq!(entries[0].as_ref().unwrap().ttl_ms, Some(1_000));
 }
 
@@ -70,7 +70,7 @@ fn a_scan_that_is_closed_during_a_page_names_the_last_key_of_that_page() {
     let second = start_slow(&mut reader, &view, next.clone());
     assert_eq!(reader.close_idle_views(u64::MAX).len(), 1);
     assert!(page(&mut reader, &view, second).next.is_some());
-    let refused = reader.start(&view, GROUP, vec![(Ticket(1), next)], (0, 0)).unwrap().results;
+    let refused = reader.begin(&view, GROUP, vec![(Ticket(1), next)], (0, 0)).unwrap().results;
     assert!(matches!(&refused[0].1, Err(Error::Compacted(why)) if why.contains("02047")), "{refused:?}");
 }
 
@@ -79,16 +79,16 @@ fn a_scrub_in_the_background_reads_the_state_of_its_turn() {
     let mut worker = worker(MemoryStore::new());
     worker.apply_next(&[put("default", "k", "v")]);
     let scrub = StorageJob::Scrub { group: GROUP, index: LogIndex(1), position: Bytes::new(), bytes_max: 1 << 20 };
-    let (in_turn, begun) = (worker.run(scrub.clone()), worker.begin_in_background(&scrub).unwrap());
+    let (in_turn, begun) = (worker.perform(scrub.clone()), worker.background_read(&scrub).unwrap());
     worker.apply_next(&[put("default", "k", "changed")]);
     assert!(matches!(in_turn, StorageDone::Scrubbed { digest: Some(_), .. }));
-    assert_eq!(begun.run(), in_turn);
+    assert_eq!(begun.perform(), in_turn);
 }
 
 #[test]
 fn a_failed_worker_has_no_view() {
     let mut worker = worker(MemoryStore::new());
-    worker.run(StorageJob::Purge { group: GroupId(9), limit: 1 });
+    worker.perform(StorageJob::Purge { group: GroupId(9), limit: 1 });
     assert!(worker.view().is_none());
 }
 

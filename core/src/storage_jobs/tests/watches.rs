@@ -3,7 +3,7 @@
 use super::*;
 use crate::limits::CHANGES_APPLIED_BYTES_MAX;
 use crate::name::KeyRange;
-use crate::operation::{BatchOp, Changes, ChangesRead, ExtendedWrite, ReadOp, Reply};
+use crate::operation::{BatchOp, Changes, ChangesRead, ReadOp, Reply, Write};
 use crate::types::Version;
 
 /// A watcher that comes from another replica can be ahead of this one.
@@ -14,12 +14,12 @@ fn changes_that_are_too_large_to_keep_end_only_the_watches_that_want_them() {
     let watch = |from| {
         let (bucket, range, from_version) = (name("b"), KeyRange::default(), Some(Version(from)));
         let read = ChangesRead { bucket, range, from: from_version, waits: true, with_previous: false, bytes_max: 100 };
-        (Ticket(from), ReadOp::Changes(read.into()))
+        (Ticket(from), ReadOp::changes(read.into()))
     };
-    worker.run(StorageJob::Read { group: GROUP, reads: vec![watch(3), watch(9)], now_ms: 0, clock_ms: 0 });
+    worker.perform(StorageJob::Read { group: GROUP, reads: vec![watch(3), watch(9)], now_ms: 0, clock_ms: 0 });
 
     let ops = vec![BatchOp::Append { key: key("large"), value: Bytes::new() }; (CHANGES_APPLIED_BYTES_MAX >> 20) + 1];
-    let done = worker.run(apply_job(2, &[Command { bucket: name("b"), id: None, write: Write::Batch { ops } }]));
+    let done = worker.perform(apply_job(2, &[Command { bucket: name("b"), id: None, write: Write::Batch { ops } }]));
     let StorageDone::Applied { watched, .. } = done else { panic!("{done:?}") };
     let forgotten = Reply::ChangesForgotten { first: Version(4) };
     let nothing = Reply::Changes(Changes { changes: Vec::new(), next: Version(9) });
@@ -32,22 +32,20 @@ fn a_history_that_begins_and_ends_within_a_job_ends_the_wait() {
     worker.apply_next(&[create("b")]);
     let (bucket, range, from) = (name("b"), KeyRange::default(), Some(Version(2)));
     let read = ChangesRead { bucket, range, from, waits: true, with_previous: false, bytes_max: 100 };
-    let reads = vec![(Ticket(1), ReadOp::Changes(read.into()))];
-    worker.run(StorageJob::Read { group: GROUP, reads, now_ms: 0, clock_ms: 0 });
+    let reads = vec![(Ticket(1), ReadOp::changes(read.into()))];
+    worker.perform(StorageJob::Read { group: GROUP, reads, now_ms: 0, clock_ms: 0 });
 
-    let keep = |keep_ms| Command {
-        bucket: name("b"),
-        id: None,
-        write: ExtendedWrite::SetHistory { keep_ms }.into_write().unwrap(),
-    };
-    let done = worker.run(apply_job(2, &[keep(Some(60_000)), put("b", "k", "v"), keep(None)]));
+    let keep =
+        |keep_ms| Command { bucket: name("b"), id: None, write: Write::SetHistory { keep_ms }.checked().unwrap() };
+    let done = worker.perform(apply_job(2, &[keep(Some(60_000)), put("b", "k", "v"), keep(None)]));
     let StorageDone::Applied { watched, .. } = done else { panic!("{done:?}") };
     assert_eq!(watched, [(Ticket(1), Reply::ChangesForgotten { first: Version(4) })]);
 }
 
 #[test]
 fn a_watcher_gets_a_large_write_only_once_it_has_asked_for_its_memory() {
-    use crate::internal::{ReadOp, Reply, StorageDone, StorageJob};
+    use crate::operation::{ReadOp, Reply};
+    use crate::storage_jobs::{StorageDone, StorageJob};
     let mut worker = worker(MemoryStore::new());
     let ops = (0..4_000).map(|number| BatchOp::Put { key: key(&number.to_string()), value: "1".into(), ttl_ms: None });
     worker.apply_next(&[
@@ -77,7 +75,7 @@ fn a_watcher_gets_a_large_write_only_once_it_has_asked_for_its_memory() {
 #[test]
 fn other_changes_do_not_displace_a_large_write_before_its_watcher_reads_it() {
     let mut worker = worker(MemoryStore::new()).with_changes_bytes_max(1 << 20);
-    let keep = ExtendedWrite::SetHistory { keep_ms: Some(60_000) }.into_write().unwrap();
+    let keep = Write::SetHistory { keep_ms: Some(60_000) }.checked().unwrap();
     worker.apply_next(&[create("b"), create("past"), Command { bucket: name("past"), id: None, write: keep }]);
     let watch = |bucket, from| {
         let range = KeyRange::default();
@@ -85,17 +83,19 @@ fn other_changes_do_not_displace_a_large_write_before_its_watcher_reads_it() {
             ChangesRead { bucket: name(bucket), range, from, waits: false, with_previous: false, bytes_max: 8 << 20 };
         StorageJob::Read {
             group: GROUP,
-            reads: vec![(Ticket(1), ReadOp::Changes(read.into()))],
+            reads: vec![(Ticket(1), ReadOp::changes(read.into()))],
             now_ms: 0,
             clock_ms: 0,
         }
     };
-    worker.run(watch("past", None));
+    worker.perform(watch("past", None));
     worker.apply_next(&["x", "y"].map(|key| put("b", key, vec![0; 1 << 20])));
     for key in ["x", "y"] {
         worker.apply_next(&[put("past", key, vec![0; 700_000])]);
     }
-    let StorageDone::Read { results, .. } = worker.run(watch("b", Some(Version(2)))) else { panic!("it is a read") };
+    let StorageDone::Read { results, .. } = worker.perform(watch("b", Some(Version(2)))) else {
+        panic!("it is a read")
+    };
     assert!(matches!(&results[0].1, Ok(Reply::Changes(found)) if !found.changes.is_empty()));
 }
 
@@ -109,22 +109,23 @@ fn two_large_writes_at_once_both_stay_for_their_watcher() {
             ChangesRead { bucket: name("b"), range, from, waits: false, with_previous: false, bytes_max: 8 << 20 };
         StorageJob::Read {
             group: GROUP,
-            reads: vec![(Ticket(1), ReadOp::Changes(read.into()))],
+            reads: vec![(Ticket(1), ReadOp::changes(read.into()))],
             now_ms: 0,
             clock_ms: 0,
         }
     };
-    worker.run(watch(None));
+    worker.perform(watch(None));
     for _ in 0..2 {
         worker.apply_next(&["x", "y", "z"].map(|key| put("b", key, vec![0; 1 << 20])));
     }
-    let StorageDone::Read { results, .. } = worker.run(watch(Some(Version(2)))) else { panic!("it is a read") };
+    let StorageDone::Read { results, .. } = worker.perform(watch(Some(Version(2)))) else { panic!("it is a read") };
     assert!(matches!(&results[0].1, Ok(Reply::Changes(found)) if found.changes.len() == 6));
 }
 
 #[test]
 fn a_node_that_is_short_of_memory_forgets_only_the_large_writes_that_nobody_has_read_lately() {
-    use crate::internal::{ReadOp, StorageJob};
+    use crate::operation::ReadOp;
+    use crate::storage_jobs::StorageJob;
     let mut worker = worker(MemoryStore::new()).with_changes_bytes_max(1 << 20);
     worker.apply_next(&[create("b")]);
     let watch = || {

@@ -7,7 +7,7 @@ use super::{BucketRights, KeySet};
 use crate::name::Key;
 use crate::operation::key_uses::{KeyUse, Keys, Reading, UsesKeys};
 use crate::operation::keyspace::{KeyspaceRead, KeyspaceWrite};
-use crate::operation::typed::{Operation, ReadOp, Write};
+use crate::operation::{Operation, ReadOp, Write};
 use crate::system::Permission;
 
 impl BucketRights {

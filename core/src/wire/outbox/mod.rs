@@ -9,13 +9,12 @@ use bytes::Bytes;
 
 use super::flows::{Flow, Flows, Name, Packing, Slice, Waiting};
 use super::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FLOW_CONTROL};
-use super::fragments;
 use super::read::READ_BYTES_MAX;
 use super::send_window::{Liveness, SendWindow, quantum_bytes};
-use super::{Notice, body, frame};
+use super::{Notice, body, fragments, frame};
 use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
 use crate::mutation::ExtraMutation;
-use crate::operation::typed::Command;
+use crate::operation::Command;
 use crate::small_limits::{REPLY_BYTES_MAX, TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::wire::envelope::{Body, Envelope};
 

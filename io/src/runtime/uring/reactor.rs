@@ -12,7 +12,7 @@ use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use io_uring::types::{Fd, Timespec};
 use io_uring::{EnterFlags, IoUring, opcode, squeue};
 use slab::Slab;

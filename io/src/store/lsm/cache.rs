@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use drey_core::internal::is_history;
+use drey_core::machine::keys::is_history;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
 use xxhash_rust::xxh3::xxh3_64;

@@ -63,8 +63,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::internal::Budget;
-use drey_core::internal::{Detail, Outline, StoreMemory, VisitOutline};
+use drey_core::budget::Budget;
+use drey_core::store::outline::{Detail, Outline, StoreMemory, VisitOutline};
 use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
 
 use background::Background;

@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::internal::{Detail, is_read_before_format};
+use drey_core::machine::keys::is_read_before_format;
+use drey_core::store::outline::Detail;
 use drey_core::store::{Read, StoreError, Visit};
 
 use super::buffer::Buffer;

@@ -7,8 +7,8 @@ use std::collections::HashSet;
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use drey_core::internal::Detail;
 use drey_core::store::Visit;
+use drey_core::store::outline::Detail;
 use lsm_tree::Result;
 
 use super::hidden_api::{self, Entry, Run, Table};

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drey_core::internal::{Detail, Outline, Pinned, VisitOutline};
+use drey_core::store::outline::{Detail, Outline, Pinned, VisitOutline};
 use drey_core::store::{Read, StoreError, Visit};
 
 use super::buffer::{Buffer, Layered};

@@ -7,7 +7,7 @@
 use std::fs::{self, File};
 use std::path::PathBuf;
 
-use drey_core::internal::stretch_prefix;
+use drey_core::machine::keys::stretch_prefix;
 use lsm_tree::Result;
 
 use super::hidden_api::{Entry, Run, TableFiles, TableOptions, TableWriter};

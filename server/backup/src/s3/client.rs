@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use drey_core::internal::shipping::ObjectError;
-use drey_core::internal::sorted::SortedSet;
+use drey_core::shipping::ObjectError;
+use drey_core::sorted::SortedSet;
 use object_store::aws::AmazonS3;
 use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;

@@ -5,7 +5,7 @@
 
 use std::error::Error;
 
-use drey_core::internal::shipping::ObjectError;
+use drey_core::shipping::ObjectError;
 use object_store::client::{HttpError, HttpErrorKind};
 
 pub(super) const NO_CREDENTIALS: &str =

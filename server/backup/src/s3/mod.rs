@@ -21,7 +21,7 @@ use std::io::Read;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drey_core::internal::shipping::ObjectError;
+use drey_core::shipping::ObjectError;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{ObjectStore, ObjectStoreExt, PutMode};

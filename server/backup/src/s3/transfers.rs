@@ -4,7 +4,7 @@ use std::io::{self, Read, Write};
 use std::sync::Arc;
 
 use bytes::{Buf, Bytes};
-use drey_core::internal::shipping::ObjectError;
+use drey_core::shipping::ObjectError;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path;
 use object_store::{GetOptions, MultipartId, ObjectMeta, ObjectStore};

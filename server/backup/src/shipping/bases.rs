@@ -3,8 +3,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use drey_core::internal::shipping::{Manifest, ObjectError};
-use drey_core::internal::sorted::SortedMap;
+use drey_core::shipping::{Manifest, ObjectError};
+use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, Term};
 use drey_io::internal::LedGroup;
 

@@ -6,7 +6,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use drey_core::internal::shipping::{ObjectError, Objects};
+use drey_core::shipping::{ObjectError, Objects};
 use drey_io::internal::{epoch, hear_signed_fence, members, signed_fence};
 
 use super::job::Job;

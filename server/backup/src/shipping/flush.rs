@@ -5,8 +5,8 @@ use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use drey_core::internal::shipping::{Message, ObjectError, Segment};
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
+use drey_core::shipping::{Message, ObjectError, Segment};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_io::NodeHandle;
 use drey_io::internal::members;

@@ -1,6 +1,6 @@
 //! A group that this node leads, as core's steps need it.
 
-use drey_core::internal::shipping::{Base, Leader, Position, Tail};
+use drey_core::shipping::{Base, Leader, Position, Tail};
 use drey_core::store::StoreError;
 use drey_io::internal::LedGroup;
 

@@ -4,9 +4,9 @@ use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use drey_core::internal::shipping::{Message, ObjectError, Shipped, Wanted};
-use drey_core::internal::sorted::SortedMap;
 use drey_core::placement::SYSTEM_GROUP;
+use drey_core::shipping::{Message, ObjectError, Shipped, Wanted};
+use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, Term};
 use drey_io::internal::{LedGroup, members};
 

@@ -5,8 +5,8 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use drey_core::Term;
-use drey_core::internal::shipping::{Message, ObjectError, Progress, Published, Publisher, Writer};
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
+use drey_core::shipping::{Message, ObjectError, Progress, Published, Publisher, Writer};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_io::internal::{LedGroup, members};
 

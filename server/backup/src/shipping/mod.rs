@@ -18,7 +18,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use drey_core::internal::shipping::Progress;
+use drey_core::shipping::Progress;
 use drey_io::NodeHandle;
 
 pub use flush::{flush, flush_before_stop};

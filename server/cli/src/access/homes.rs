@@ -2,7 +2,7 @@
 
 use clap::Args;
 use drey_client::proto;
-use drey_core::internal::access::{CONSUL_BUCKET, ETCD_BUCKET};
+use drey_core::system::access::{CONSUL_BUCKET, ETCD_BUCKET};
 use serde::Serialize;
 
 /// The home of an identity, or of the tokens that a rule matches.

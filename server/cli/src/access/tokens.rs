@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use drey_client::Code;
 use drey_client::internal::Cause;
 use drey_client::proto::{CreateTokenRequest, Token, TokenSecret};
-use drey_core::internal::access::KeyGrant;
+use drey_core::system::access::KeyGrant;
 use drey_service::internal::users::UNCONFIRMED;
 use drey_service::text::duration;
 use serde::Serialize;

@@ -4,8 +4,8 @@ use std::io::Read;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use drey_backup::Span;
+use drey_core::archive::loader::Loader;
 use drey_core::archive::{ArchiveError, Count, Part, Reader, Record, Source};
-use drey_core::internal::Loader;
 use drey_service::text::duration;
 use drey_service::text::numbers::{format_bytes, format_count, format_quantity};
 use serde::Serialize;

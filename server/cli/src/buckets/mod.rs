@@ -16,7 +16,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drey_client::proto::{Bucket, CreateBucketRequest};
 use drey_client::{Code, Error};
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 use drey_service::json::history::History;
 use drey_service::text::numbers::format_bytes;
 use drey_service::text::{duration, moment};

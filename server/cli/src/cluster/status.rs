@@ -1,7 +1,7 @@
 //! `drey node` and `drey cluster`: the status of one node, and of the cluster as that node sees it.
 
 use drey_client::proto::{Finding, StatusResponse};
-use drey_core::internal::sorted::{IndirectSort, SortedMap};
+use drey_core::sorted::{IndirectSort, SortedMap};
 use drey_service::internal::findings_of_cluster;
 use drey_service::json::copies::{CopyView, WithCopies};
 use drey_service::json::former_names::WithFormerNames;

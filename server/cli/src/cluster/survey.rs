@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drey_client::Client;
 use drey_client::proto::{GroupStatus, StatusResponse};
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_service::text::numbers::format_bytes;
 use futures_util::future::join_all;
 

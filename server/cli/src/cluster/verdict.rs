@@ -1,7 +1,8 @@
 //! The health of a cluster in one line.
 
-use drey_client::proto::{Member, StatusResponse, member::Role};
-use drey_core::internal::sorted::SortedSet;
+use drey_client::proto::member::Role;
+use drey_client::proto::{Member, StatusResponse};
+use drey_core::sorted::SortedSet;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
 

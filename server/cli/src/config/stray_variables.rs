@@ -3,7 +3,7 @@
 use std::env;
 
 use clap::Command;
-use drey_core::internal::sorted::SortedSet;
+use drey_core::sorted::SortedSet;
 
 use super::variables;
 use crate::options::other_systems;

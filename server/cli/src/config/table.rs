@@ -6,7 +6,7 @@ use std::num::{IntErrorKind, ParseIntError};
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Args, Command, Error};
-use drey_core::internal::sorted::SortedSet;
+use drey_core::sorted::SortedSet;
 use drey_service::Settings;
 
 use super::variables;

@@ -119,11 +119,6 @@ fn op_of(op: BatchOp) -> op::Op {
 }
 
 fn result_of(result: proto::OpResult) -> OpResult {
-    let entry = |entry: proto::Entry| Entry {
-        key: entry.key,
-        value: entry.value,
-        version: Version(entry.version),
-        ttl_ms: entry.ttl_ms,
-    };
+    let entry = |entry: proto::Entry| Entry::plain(entry.key, entry.value, Version(entry.version), entry.ttl_ms);
     OpResult { affected: result.affected, entry: result.entry.map(entry), keys: result.keys }
 }

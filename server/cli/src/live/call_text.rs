@@ -1,7 +1,7 @@
 //! A served call in words. The texts come from a node, so the caller must make them printable.
 
 use drey_client::proto::{BusyClient, ServedCall};
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 
 use super::formats::latency;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drey_client::proto::{TailItem, TailRequest};
 use drey_client::{Client, Code, Error};
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use tokio::sync::mpsc::Sender;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use clap::{Args, Subcommand, value_parser};
 use drey_client::proto::{CallsRequest, CallsResponse, KeySize, LargestKeysRequest};
 use drey_client::{Client, Error};
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
+use drey_core::sorted::IndirectSort;
 use drey_service::json::calls::{CallsView, KeySizeView};
 use drey_service::text::numbers::{format_bytes, format_count, format_quantity};
 

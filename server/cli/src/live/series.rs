@@ -6,7 +6,7 @@
 use std::collections::VecDeque;
 
 use drey_client::proto::ActivityStep;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 /// How many steps of each member are kept: five minutes.
 const STEPS_MAX: usize = 300;

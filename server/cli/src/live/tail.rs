@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use drey_client::proto::{TailItem, TailRequest, TailResponse};
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 use drey_service::json::live::{DetailedEvent, EventView, detailed_events};
 use drey_service::text::duration;
 use nu_ansi_term::{Color, Style};

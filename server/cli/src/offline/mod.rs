@@ -211,7 +211,14 @@ fn salvage(common: &CommonArgs, args: &RecoverArgs) -> Result<(), Failure> {
         spinner.add();
         let Some(file) = &mut file else { return };
         let part = entry.collection_part();
-        let entry = part.as_ref().map_or(entry, |part| part.summary_entry());
+        let entry = part.as_ref().map_or(entry, |part| {
+            drey_core::operation::Entry::of_collection(
+                part.key.as_bytes().clone(),
+                &part.summary,
+                part.version,
+                part.ttl_ms,
+            )
+        });
         let (order, collection) =
             part.as_ref().map(|part| (format!("{:016x}{:016x}", !part.version.0, part.position), part.into())).unzip();
         let (key, value) = (JsonBytes(&entry.key), part.is_none().then_some(JsonBytes(&entry.value)));

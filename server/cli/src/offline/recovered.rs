@@ -142,19 +142,18 @@ impl<R: BufRead> RecoveredFile<R> {
         let (key, version) = (Key::new(key.0).map_err(|error| error.to_string())?, Version(version));
         let last = self.last_part.as_ref().filter(|last| last.key == key);
         let Some(collection) = collection else {
-            let entry =
-                Entry { key: key.as_bytes().clone(), value: value.ok_or("missing field `value`")?.0, version, ttl_ms };
+            let entry = Entry::plain(key.as_bytes().clone(), value.ok_or("missing field `value`")?.0, version, ttl_ms);
             return Ok(last.is_none_or(|last| last.version < version).then_some(entry));
         };
         let mut part = drey_rows::parse_part(key.as_bytes().clone(), collection.get())?;
         (part.version, part.ttl_ms) = (version, ttl_ms);
         let is_next = last.is_none_or(|last| last.version == version && last.position < part.position);
-        Ok(is_next.then(|| self.last_part.insert(part).to_entry()))
+        Ok(is_next.then(|| Entry::of_elements(self.last_part.insert(part))))
     }
 
     fn flush(&mut self, archive: &mut Writer, part: &mut Vec<u8>) {
         if !self.entries.is_empty() {
-            part.extend(archive.entries(self.now_ms, &self.entries));
+            part.extend(archive.page(self.now_ms, &self.entries));
             self.entries.clear();
             self.bytes = 0;
         }

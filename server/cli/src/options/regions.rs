@@ -2,7 +2,7 @@
 
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction};
-use drey_core::internal::regions::check_region;
+use drey_core::system::regions::check_region;
 
 pub(super) const REGION: &str = "region";
 pub(super) const REJOIN: &str = "rejoin";

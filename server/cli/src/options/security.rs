@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::builder::BoolishValueParser;
 use clap::{Arg, ArgAction};
-use drey_core::internal::access::{Buckets, KeyGrant};
+use drey_core::system::access::{Buckets, KeyGrant};
 use drey_service::text::duration;
 
 pub(super) const LOGIN_TTL: &str = "login-ttl";

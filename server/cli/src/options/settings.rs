@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use drey_core::internal::LEADER_PRIORITY_DEFAULT;
+use drey_core::raft::LEADER_PRIORITY_DEFAULT;
 use drey_service::internal::consul::DEFAULT_DATACENTER;
 use drey_service::internal::{AccessSettings, EtcdLimits, SCRIPT_TIME_DEFAULT};
 

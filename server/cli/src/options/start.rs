@@ -9,7 +9,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Arg, Args, ValueEnum};
-use drey_core::internal::LEADER_PRIORITY_DEFAULT;
+use drey_core::raft::LEADER_PRIORITY_DEFAULT;
 use drey_io::MEMORY_BUDGET_MIN;
 use drey_service::internal::SCRIPT_TIME_MAX;
 use drey_service::logging::{Levels, LogFormat};

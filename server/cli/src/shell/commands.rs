@@ -3,7 +3,7 @@
 use std::sync::LazyLock;
 
 use clap::Subcommand;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use crate::history::HistoryCommand;

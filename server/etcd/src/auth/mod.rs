@@ -4,8 +4,8 @@ pub(crate) mod roles;
 pub(crate) mod users;
 
 use drey_core::Error;
-use drey_core::internal::access::AccessChange;
 use drey_core::system::Identities;
+use drey_core::system::access::AccessChange;
 use drey_etcd_api::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse, EmptyRequest, HeaderResponse};
 use drey_service::keyspace::Keyspace;
 use http::HeaderValue;

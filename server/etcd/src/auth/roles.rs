@@ -1,10 +1,10 @@
 //! etcd's calls for roles. A permission belongs to the keyspace of the call that has granted it.
 
 use bytes::Bytes;
-use drey_core::internal::access::{Buckets, KeyGrant, Level, RecordName, Role, User};
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::KeyRange;
+use drey_core::sorted::IndirectSort;
 use drey_core::system::Identities;
+use drey_core::system::access::{Buckets, KeyGrant, Level, RecordName, Role, User};
 use drey_etcd_api::{
     EmptyRequest, GrantPermissionRequest, HeaderResponse, KeyPermission, NameRequest, PermissionType, RoleRequest,
     RoleResponse, RolesResponse,

@@ -1,8 +1,8 @@
 //! etcd's calls for users.
 
 use drey_core::Error;
-use drey_core::internal::access::{RecordName, User};
 use drey_core::system::Identities;
+use drey_core::system::access::{RecordName, User};
 use drey_etcd_api::{
     EmptyRequest, GrantRoleRequest, HeaderResponse, NameRequest, PasswordRequest, RolesResponse, UserAddRequest,
     UsersResponse,

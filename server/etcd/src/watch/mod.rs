@@ -13,9 +13,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::operation::ReadMode;
 use drey_core::operation::keyspace::Header;
+use drey_core::sorted::SortedMap;
 use drey_core::{Error, Version};
 use drey_etcd_api::{WatchCreateRequest, WatchRequest, WatchResponse};
 use drey_io::runtime::{self, Sleep};

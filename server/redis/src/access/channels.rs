@@ -1,8 +1,8 @@
 //! The channels of a restricted user. Without rules for them, its grants cover channels as if they were keys.
 
 use bytes::Bytes;
-use drey_core::internal::access::BucketRights;
 use drey_core::name::KeyRange;
+use drey_core::system::access::BucketRights;
 use drey_service::pattern::Pattern;
 
 use crate::hub::{CHANNEL_BYTES_MAX, SENTINEL_CHANNELS};

@@ -2,9 +2,9 @@
 //! the service makes for commands without declared keys. A test compares the two.
 
 use bytes::Bytes;
-use drey_core::internal::access::{BucketRights, Privileges};
 use drey_core::name::BucketName;
 use drey_core::system::Permission;
+use drey_core::system::access::{BucketRights, Privileges};
 
 use crate::commands::scan::{Filter, parse_step};
 use crate::commands::{Action, CopyOptions, Invocation, is};

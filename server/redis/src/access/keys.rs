@@ -1,8 +1,8 @@
 //! What a command needs of each of its keys.
 
 use bytes::Bytes;
-use drey_core::internal::access::BucketRights;
 use drey_core::name::KeyRange;
+use drey_core::system::access::BucketRights;
 
 use crate::commands::{Invocation, is};
 

@@ -7,7 +7,7 @@ pub(crate) mod dry_run;
 mod keys;
 pub(crate) mod log;
 
-use drey_core::internal::access::BucketRights;
+use drey_core::system::access::BucketRights;
 use drey_service::internal::programs::Denial;
 
 use crate::commands::categories::CATEGORIES;

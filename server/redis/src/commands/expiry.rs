@@ -2,9 +2,8 @@
 //! command.
 
 use bytes::Bytes;
-use drey_core::executor::internal::TaskView;
-use drey_core::internal::Entry;
-use drey_core::operation::BatchOp;
+use drey_core::executor::TaskView;
+use drey_core::operation::{BatchOp, Entry};
 use drey_core::printable::printable;
 use drey_service::Overlay;
 

@@ -1,7 +1,7 @@
 //! Commands that tell how a key is stored.
 
 use bytes::Bytes;
-use drey_core::internal::Entry;
+use drey_core::operation::Entry;
 use drey_service::collections::Kind;
 
 use super::collections::subcommands;

@@ -1,10 +1,9 @@
 //! Commands on keys that do not depend on their values.
 
 use bytes::Bytes;
-use drey_core::executor::internal::TaskView;
-use drey_core::internal::Entry;
+use drey_core::executor::TaskView;
 use drey_core::name::BucketName;
-use drey_core::operation::BatchOp;
+use drey_core::operation::{BatchOp, Entry};
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 

@@ -37,11 +37,10 @@ mod unsupported;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use drey_core::executor::internal::TaskView;
-use drey_core::internal::Entry;
+use drey_core::executor::TaskView;
 use drey_core::limits::BATCH_OPS_MAX;
 use drey_core::name::Key;
-use drey_core::operation::{BatchOp, Condition, OpResult};
+use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
 use drey_core::store::StoreError;
 use drey_service::Overlay;
 use drey_service::collections::Failure;

@@ -2,9 +2,8 @@
 //! its store. So such a command needs no second implementation for scripts.
 
 use bytes::Bytes;
-use drey_core::executor::internal::TaskView;
-use drey_core::operation::Entry;
-use drey_core::operation::{BatchOp, Condition, OpResult};
+use drey_core::executor::TaskView;
+use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
 use drey_service::Overlay;
 
 use super::collections::text::Text;

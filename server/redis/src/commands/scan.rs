@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::executor::internal::TaskView;
-use drey_core::internal::Entry;
+use drey_core::executor::TaskView;
 use drey_core::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::KeyRange;
+use drey_core::operation::Entry;
 use drey_service::pattern::{Matcher, Pattern};
 use drey_service::{Overlay, TimeSlice};
 

@@ -1,9 +1,8 @@
 //! Commands on values.
 
 use bytes::Bytes;
-use drey_core::internal::Entry;
 use drey_core::name::Key;
-use drey_core::operation::{BatchOp, Condition};
+use drey_core::operation::{BatchOp, Condition, Entry};
 use drey_service::Overlay;
 
 use super::collections::text::{Text, span};

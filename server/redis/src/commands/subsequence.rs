@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use drey_core::executor::internal::TaskView;
+use drey_core::executor::TaskView;
 use drey_service::Overlay;
 
 use super::collections::text::Text;

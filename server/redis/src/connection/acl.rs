@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::access::{Privileges, RecordName, User};
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
+use drey_core::sorted::IndirectSort;
 use drey_core::system::Identities;
+use drey_core::system::access::{Privileges, RecordName, User};
 use drey_io::runtime;
 use drey_service::Call;
 use drey_service::internal::acl::{self, Description};

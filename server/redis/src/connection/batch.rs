@@ -10,14 +10,14 @@
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::access::Buckets;
-use drey_core::internal::{Command as CoreCommand, Entry, Reply, Write};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{BatchOp, Condition, OpResult, ReadMode, WriteId};
-use drey_service::Backend;
+use drey_core::operation::{
+    BatchOp, Command as CoreCommand, Condition, Entry, OpResult, ReadMode, Reply, Write, WriteId,
+};
+use drey_core::system::access::Buckets;
 use drey_service::internal::{kv, wrong_reply};
-use drey_service::{Call, buckets};
+use drey_service::{Backend, Call, buckets};
 
 use super::operations;
 use super::pops::UnsentPops;
@@ -284,7 +284,7 @@ async fn write(
         if outcome != Outcome::Read {
             return Ok(outcome.reply(succeeded, results));
         }
-        let found: Vec<_> = results.iter().map(|result| result.entry.clone().map(|entry| entry.into_plain())).collect();
+        let found: Vec<_> = results.iter().map(|result| result.entry.clone()).collect();
         reply_to_read(command, arguments, &found)
     });
     Ok(Some(replies.map(Value::from).collect()))

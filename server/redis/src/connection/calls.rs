@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
+use drey_core::sorted::IndirectSort;
 use drey_io::runtime;
 use drey_service::Call;
 use drey_service::internal::records::{LIMIT_MAX, ServedCall, SlowCall, Visible};

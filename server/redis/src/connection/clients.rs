@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use drey_core::internal::small_limits::REPLY_BYTES_MAX;
-use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
+use drey_core::small_limits::REPLY_BYTES_MAX;
+use drey_core::sorted::{SortedMap, SortedSet};
 use drey_io::runtime;
 use drey_service::{Backend, Call};
 

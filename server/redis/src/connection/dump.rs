@@ -12,9 +12,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::Entry;
 use drey_core::name::KeyRange;
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Entry, ReadMode};
 use drey_core::system::Permission;
 use drey_io::runtime;
 use drey_rdb::{Dialect, FileWriter, ValueWriter};

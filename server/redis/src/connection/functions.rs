@@ -3,10 +3,10 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::internal::small_limits::VALUE_BYTES_MAX;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::BucketName;
 use drey_core::operation::WriteId;
+use drey_core::small_limits::VALUE_BYTES_MAX;
+use drey_core::sorted::SortedMap;
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
 use drey_io::calls::functions;

@@ -4,12 +4,12 @@
 //! from the old one, if it has not changed meanwhile. A failure in between leaves it in both.
 
 use bytes::Bytes;
-use drey_core::internal::{Entry, mark_default_ttls};
+use drey_core::machine::eviction::mark_default_ttls;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{BatchOp, Condition, ReadMode, WriteId};
+use drey_core::operation::{BatchOp, Condition, Entry, ReadMode, WriteId};
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
-use drey_io::calls::requests::{self};
+use drey_io::calls::requests;
 use drey_service::internal::{described, kv};
 use drey_service::{Call, buckets};
 

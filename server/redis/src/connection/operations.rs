@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use drey_core::Error;
-use drey_core::collection::internal::{Answer, ITEMS_MAX, Operation, Origin, POPPED_BYTES_MAX, ProgramBuilder};
+use drey_core::collection::operation::{Answer, ITEMS_MAX, Operation, Origin, POPPED_BYTES_MAX, ProgramBuilder};
 use drey_core::executor::Task;
 use drey_core::system::Permission;
 use drey_service::internal::AuditedWrite;

@@ -5,16 +5,13 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
-use drey_core::internal::Cost;
-use drey_core::internal::small_limits;
 use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{BucketName, Key, KeyRange};
+use drey_core::scheduler::cost::Cost;
 use drey_core::system::Permission;
-use drey_core::{Error, Version};
+use drey_core::{Error, Version, small_limits};
 use drey_io::Extension;
-use drey_service::internal::AuditedWrite;
-use drey_service::internal::reserve_oversized;
-use drey_service::internal::{USUAL_BYTES_MAX, script_time_limit};
+use drey_service::internal::{AuditedWrite, USUAL_BYTES_MAX, reserve_oversized, script_time_limit};
 use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 

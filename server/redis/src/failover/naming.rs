@@ -7,7 +7,7 @@
 
 use std::cmp::Reverse;
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 
 use crate::questions::{Beat, Health, Place};
 

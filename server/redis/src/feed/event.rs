@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::{Change, ChangeKind};
+use drey_core::operation::{Change, ChangeKind};
 
 #[derive(Clone)]
 pub(crate) struct Event {

@@ -7,9 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
-use drey_core::internal::access::BucketRights;
 use drey_core::name::BucketName;
 use drey_core::system::Permission;
+use drey_core::system::access::BucketRights;
 use drey_core::{Error, Version};
 use drey_io::metrics::Watching;
 use drey_service::budgets::budget::Permit;

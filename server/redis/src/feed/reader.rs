@@ -7,9 +7,8 @@ use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 use std::time::{Duration, Instant};
 
-use drey_core::internal::{Change, ChangeKind, Changes, Operation, ReadOp, Reply};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{ChangesRead, ReadMode};
+use drey_core::operation::{Change, ChangeKind, Changes, ChangesRead, Operation, ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
 use drey_core::{Error, Version};
 use drey_io::calls::requests::{DescribeBucket, Request};

@@ -14,12 +14,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use drey_core::internal::access::Privileges;
-use drey_core::internal::small_limits::REPLY_BYTES_MAX;
-use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
+use drey_core::small_limits::REPLY_BYTES_MAX;
+use drey_core::sorted::{SortedMap, SortedSet};
+use drey_core::system::access::Privileges;
 use drey_io::mailbox::{Mailbox, mailbox};
 use drey_service::budgets::Held;
 use drey_service::pattern::{CompiledPattern, Pattern};

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::sorted::{SortedMap, SortedSet};
 use drey_service::pattern::CompiledPattern;
 
 use super::{CHANNEL_BYTES_MAX, Listener, Listeners, Subscription};

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::executor::Overlay;
-use drey_core::executor::internal::TaskView;
-use drey_core::internal::access::BucketRights;
+use drey_core::executor::{Overlay, TaskView};
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::system::Permission;
+use drey_core::system::access::BucketRights;
 use drey_service::internal::SCRIPT_TIME_DEFAULT;
 use drey_service::internal::programs::Denial;
 

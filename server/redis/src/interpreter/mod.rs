@@ -23,12 +23,11 @@ use std::mem;
 use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
-use drey_core::executor::internal::TaskView;
 use drey_core::executor::overlay::Writes;
-use drey_core::executor::{Outcome, Overlay, Task};
-use drey_core::internal::access::BucketRights;
+use drey_core::executor::{Outcome, Overlay, Task, TaskView};
 use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::Key;
+use drey_core::system::access::BucketRights;
 use drey_core::{Error, Version};
 use drey_service::collections::Kind;
 use prost::Message;

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::executor::Overlay;
-use drey_core::executor::internal::TaskView;
+use drey_core::executor::{Overlay, TaskView};
 use drey_service::internal::programs::Pop;
 
 use super::Context;

@@ -7,10 +7,9 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::executor::Overlay;
-use drey_core::executor::internal::TaskView;
-use drey_core::internal::replication::Token;
+use drey_core::executor::{Overlay, TaskView};
 use drey_core::limits::TTL_MS_MAX;
+use drey_core::operation::replication::Token;
 use drey_io::runtime;
 use drey_service::internal::programs::{Advance, Line, Report};
 

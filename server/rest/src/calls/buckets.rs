@@ -2,11 +2,12 @@
 
 use std::borrow::Cow;
 
-use drey_core::internal::replication::ImportInfo;
-use drey_core::internal::{BucketState, LimitsChange};
 use drey_core::limits::{HISTORY_MS_MAX, HISTORY_MS_MIN};
+use drey_core::machine::settings::LimitsChange;
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
+use drey_core::operation::bucket_state::BucketState;
+use drey_core::operation::replication::ImportInfo;
 use drey_core::{Error, Version};
 use drey_service::Call;
 use drey_service::buckets::{self, BucketOptions};

@@ -4,8 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_client::proto::{FlaggedEntry, ScanFlagsRequest};
-use drey_core::internal::Entry;
-use drey_core::operation::{self, ChangeKind};
+use drey_core::operation::{self, ChangeKind, Entry};
 use drey_core::{Error, Version};
 use drey_service::internal::kubernetes::{Field, Object, Secrets};
 use drey_service::internal::scan::range;

@@ -1,9 +1,8 @@
 //! Calls on the history of a bucket.
 
 use drey_core::Version;
-use drey_core::internal::Change;
 use drey_core::limits::{HISTORY_MS_MAX, HISTORY_MS_MIN};
-use drey_core::operation::KeyVersion;
+use drey_core::operation::{Change, KeyVersion};
 use drey_service::json::history::History;
 use drey_service::{Call, history};
 use schemars::JsonSchema;
@@ -118,7 +117,7 @@ pub(crate) async fn versions(
     let page = history::of_key(call, read.into(), key, before.map(Version), limit.unwrap_or_default()).await?;
     let mut data_bytes = 0;
     let timed = |KeyVersion { version, time_ms, kind, .. }| {
-        let change = Change { version, kind: kind.into_plain(), previous: None };
+        let change = Change { version, kind, previous: None };
         data_bytes += change.size();
         TimedChange { change: change.into(), time_ms }
     };

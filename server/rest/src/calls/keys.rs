@@ -3,9 +3,8 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use drey_core::internal::Write;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::{Condition, WriteId};
+use drey_core::operation::{Condition, Write, WriteId};
 use drey_core::{Error, Version};
 use drey_io::calls::requests::{self, DeleteReply, ExpireReply, PutReply, Request};
 use drey_service::internal::kv;

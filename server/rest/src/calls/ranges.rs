@@ -4,10 +4,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::{Entry, Page};
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
-use drey_core::operation::Moment;
+use drey_core::operation::{Entry, Moment, Page};
 use drey_io::calls::requests::{self, DeleteRangeReply};
 use drey_service::internal::kv;
 use drey_service::internal::scan::{Scan, current_version, range, scan_at};

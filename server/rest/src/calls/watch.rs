@@ -1,6 +1,6 @@
 //! The changes of a bucket as server-sent events.
 
-use drey_core::internal::{Change, ChangeKind, Changes};
+use drey_core::operation::{Change, ChangeKind, Changes};
 use drey_core::{Error, Version};
 use drey_io::calls::watch::Watch;
 use drey_service::Call;

@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::access::{
-    Buckets, Channels, KEY_GRANTS_MAX, KeyGrant, Level, Privileges, SECRETS_MAX, Secret, SecretKind, User,
-};
 use drey_core::limits::KEY_BYTES_MAX;
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::system::access::{
+    Buckets, Channels, KEY_GRANTS_MAX, KeyGrant, Level, Privileges, SECRETS_MAX, Secret, SecretKind, User,
+};
 use drey_io::runtime;
 use drey_tls::{hash_token, is_generated_token};
 

@@ -2,8 +2,8 @@
 
 use drey_client::proto::{AdmitRequest, AdmitResponse};
 use drey_core::Error;
-use drey_core::internal::access::{NAME_BYTES_MAX, Record};
 use drey_core::printable::printable;
+use drey_core::system::access::{NAME_BYTES_MAX, Record};
 
 use crate::{Backend, Call};
 

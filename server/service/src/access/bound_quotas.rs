@@ -1,9 +1,9 @@
 //! Quotas that bind the users of a bucket, including those with the permission `admin` for it.
 
 use drey_core::Error;
-use drey_core::internal::LimitsChange;
-use drey_core::internal::access::Record;
+use drey_core::machine::settings::LimitsChange;
 use drey_core::name::BucketName;
+use drey_core::system::access::Record;
 use drey_io::calls::quotas;
 
 use crate::{Call, buckets};

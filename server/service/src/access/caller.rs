@@ -11,10 +11,9 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use drey_core::Error;
-use drey_core::internal::access::{BucketRights, KeyGrant, Privileges, User};
-use drey_core::internal::{Command, Operation, ReadOp, Write};
 use drey_core::name::BucketName;
-use drey_core::operation::Owner;
+use drey_core::operation::{Command, Operation, Owner, ReadOp, Write};
+use drey_core::system::access::{BucketRights, KeyGrant, Privileges, User};
 use drey_core::system::{Grant, Permission};
 use drey_io::{AccessRules, Proof, Stream, runtime};
 use drey_tls::hash_token;

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use drey_client::proto;
 use drey_core::Error;
-use drey_core::internal::access::{Home, Privileges, Residence, User};
 use drey_core::name::BucketName;
 use drey_core::system::Identities;
+use drey_core::system::access::{Home, Privileges, Residence, User};
 
 use crate::buckets;
 

@@ -4,9 +4,9 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use drey_core::Error;
-use drey_core::internal::access::{AccessChange, Record};
-use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
+use drey_core::operation::{Command, Operation, Write};
+use drey_core::system::access::{AccessChange, Record};
 use drey_core::wire::format::FORMAT_WITH_HOMES;
 use drey_io::NodeHandle;
 use drey_io::calls::Ask;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use drey_core::Error;
-use drey_core::internal::access::{Logouts, Record, RecordName, Session, User};
+use drey_core::system::access::{Logouts, Record, RecordName, Session, User};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_io::{AccessRules, runtime};
 use drey_tls::hash_token;

@@ -1,4 +1,4 @@
-//! Who calls, and how administrators change that. [Core](drey_core::internal::access) has the model and its checks.
+//! Who calls, and how administrators change that. [Core](drey_core::system::access) has the model and its checks.
 //!
 //! - `caller` is the client of a connection or a request, `rights` finds its user, and `principal` checks what that user
 //!   may do;
@@ -26,7 +26,7 @@ mod rights;
 pub mod roles;
 pub mod users;
 
-use drey_core::internal::access::Buckets;
+use drey_core::system::access::Buckets;
 
 use crate::{Budgets, Client};
 pub use keeper::Keeper;

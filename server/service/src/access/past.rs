@@ -5,9 +5,9 @@
 //! able to continue after a failure, so it can begin at any change since the caller has had its present rights. The
 //! caller could have read each of those values when it was current.
 
-use drey_core::internal::{BucketState, Operation, ReadOp};
 use drey_core::name::BucketName;
-use drey_core::operation::{Moment, ReadMode};
+use drey_core::operation::bucket_state::BucketState;
+use drey_core::operation::{Moment, Operation, ReadMode, ReadOp};
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
 use drey_io::calls::requests::{self, Request, routed};

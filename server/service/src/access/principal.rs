@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use drey_core::Error;
-use drey_core::internal::Operation;
-use drey_core::internal::access::{BucketRights, Privileges, Secret, User};
+use drey_core::operation::Operation;
 use drey_core::system::Permission;
+use drey_core::system::access::{BucketRights, Privileges, Secret, User};
 use drey_io::{AccessRules, runtime};
 
 use drey_core::printable::printable;

@@ -4,7 +4,7 @@ use drey_client::proto::{
     self, DeleteRoleRequest, DeleteRoleResponse, ListRolesRequest, ListRolesResponse, SetRoleRequest,
 };
 use drey_core::Error;
-use drey_core::internal::access::{KEY_GRANTS_MAX, KeyGrant, NAME_BYTES_MAX, RecordName, Role};
+use drey_core::system::access::{KEY_GRANTS_MAX, KeyGrant, NAME_BYTES_MAX, RecordName, Role};
 
 use crate::Call;
 use crate::call::lists::reserved_list;

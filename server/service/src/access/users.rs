@@ -8,13 +8,13 @@ use drey_client::proto::{
     RotateTokenRequest, Token, TokenSecret, UpdateTokenRequest,
 };
 use drey_core::Error;
-use drey_core::internal::Write;
-use drey_core::internal::access::{
+use drey_core::name::BucketName;
+use drey_core::operation::Write;
+use drey_core::sorted::IndirectSort;
+use drey_core::system::access::{
     Home, KEY_GRANTS_MAX, KeyGrant, Level, NAME_BYTES_MAX, Privileges, ROLES_MAX, Record, RecordName, Secret,
     SecretKind, User,
 };
-use drey_core::internal::sorted::IndirectSort;
-use drey_core::name::BucketName;
 use drey_core::system::{Identities, SystemWrite};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_io::internal::{LastUses, UseTimes};

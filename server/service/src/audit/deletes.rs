@@ -1,10 +1,9 @@
 //! Logs who has dropped or emptied a bucket, or deleted a large range, and the time and the version that undo it.
 
-use drey_core::internal::key_uses::UsesKeys;
-use drey_core::internal::{Operation, Reply, Write};
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::key_uses::UsesKeys;
 use drey_core::operation::keyspace::Outcome;
-use drey_core::operation::{Branch, OpResult, TransactionResult};
+use drey_core::operation::{Branch, OpResult, Operation, Reply, TransactionResult, Write};
 use drey_core::printable::printable;
 use drey_core::{Error, Version};
 use drey_io::runtime;

@@ -13,8 +13,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::access::User;
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::system::access::User;
 use drey_io::AccessRules;
 
 use crate::live::records::printable_key;

@@ -1,7 +1,7 @@
 //! Logs who reads which keys, for the buckets of `--audit-reads`. A read is logged when it is allowed, before its reply.
 
-use drey_core::internal::Operation;
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::Operation;
 use drey_io::metrics::label_of;
 
 use super::repeats::{self, Event};

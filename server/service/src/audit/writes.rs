@@ -4,10 +4,10 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::key_uses::UsesKeys;
-use drey_core::internal::{Operation, Reply};
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::key_uses::UsesKeys;
 use drey_core::operation::keyspace::Outcome;
+use drey_core::operation::{Operation, Reply};
 
 use super::{ADMINISTERED, key_lines};
 use crate::access::AccessSettings;

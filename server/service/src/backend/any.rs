@@ -7,7 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::Task;
-use drey_core::internal as typed;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
@@ -112,9 +111,7 @@ delegate! {
     fn measured() -> Measured;
     fn reload() -> Option<Reload>;
     ---
-    fn call(operation: Operation, timeout_ms: u64) -> Result<Reply, Error>;
-    fn call_for(client: ClientId, operation: Operation, timeout_ms: u64) -> Result<Reply, Error>;
-    fn request(client: ClientId, operation: typed::Operation, timeout_ms: u64) -> Result<typed::Reply, Error>;
+    fn request(client: ClientId, operation: Operation, timeout_ms: u64) -> Result<Reply, Error>;
     fn execute(task: Task, timeout_ms: u64) -> Result<Bytes, Error>;
     fn query(task: Task, timeout_ms: u64) -> Result<Bytes, Error>;
     fn status() -> Result<NodeStatus, Error>;

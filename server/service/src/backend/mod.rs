@@ -1,7 +1,5 @@
 //! The access of the service layer to the node.
 
-#![allow(deprecated, reason = "the released methods of a backend take the released operations")]
-
 mod any;
 mod shards;
 
@@ -11,7 +9,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::Task;
-use drey_core::internal as typed;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
@@ -52,29 +49,12 @@ pub trait Backend: Clone + Unpin + 'static {
 
     /// Sends an operation to the shard that owns its group. The reply arrives within `timeout_ms`,
     /// with the precision of a tick, so that callers need no timer.
-    fn call(&self, operation: Operation, timeout_ms: u64) -> impl Future<Output = Result<Reply, Error>>;
-
-    /// Like [`Backend::call`], for a client whose reads of the disk take turns with those of others.
-    fn call_for(
-        &self,
-        _: ClientId,
-        operation: Operation,
-        timeout_ms: u64,
-    ) -> impl Future<Output = Result<Reply, Error>> {
-        self.call(operation, timeout_ms)
-    }
-
-    /// Like [`Backend::call_for`], with the engine's types.
-    #[doc(hidden)]
     fn request(
         &self,
         client: ClientId,
-        operation: typed::Operation,
+        operation: Operation,
         timeout_ms: u64,
-    ) -> impl Future<Output = Result<typed::Reply, Error>> {
-        let asked = self.call_for(client, operation.into(), timeout_ms);
-        async { asked.await.map(typed::Reply::from) }
-    }
+    ) -> impl Future<Output = Result<Reply, Error>>;
 
     /// Runs a task at the executor of its bucket, within `timeout_ms`.
     fn execute(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {

@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::Task;
-use drey_core::internal as typed;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
 use drey_io::metrics::{ExecutorMetrics, Measured};
@@ -75,25 +74,12 @@ impl Backend for Shards {
         self.handle.largest_buckets(status)
     }
 
-    fn call(&self, operation: Operation, timeout_ms: u64) -> impl Future<Output = Result<Reply, Error>> {
-        self.handle.call(operation, timeout_ms)
-    }
-
-    fn call_for(
+    fn request(
         &self,
         client: ClientId,
         operation: Operation,
         timeout_ms: u64,
     ) -> impl Future<Output = Result<Reply, Error>> {
-        self.handle.call_for(client, operation, timeout_ms)
-    }
-
-    fn request(
-        &self,
-        client: ClientId,
-        operation: typed::Operation,
-        timeout_ms: u64,
-    ) -> impl Future<Output = Result<typed::Reply, Error>> {
         self.handle.request(client, operation, timeout_ms)
     }
 

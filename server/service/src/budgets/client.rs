@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use drey_core::Error;
-use drey_core::internal::Cost;
-use drey_core::internal::small_limits;
 use drey_core::limits::{REPLY_BYTES_MAX, VIEWS_MAX};
+use drey_core::scheduler::cost::Cost;
+use drey_core::{Error, small_limits};
 use drey_io::admission::ConnectionClass;
 use drey_io::{Admission, ClientId, mailbox, runtime};
 use tokio::sync::Notify;

@@ -36,9 +36,9 @@ use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
-use drey_core::internal::sorted::SortedMap;
 use drey_core::limits::{REQUESTS_PENDING_MAX, TASKS_PENDING_BYTES_MAX, WATCHES_WAITING_MAX};
 use drey_core::operation::LimitStatus;
+use drey_core::sorted::SortedMap;
 use drey_io::internal::MemoryPlan;
 use drey_io::mailbox::{ReplySender, reply};
 use drey_io::runtime;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drey_core::Error;
-use drey_core::internal::Operation;
-use drey_core::internal::access::{BucketRights, Privileges};
 use drey_core::name::BucketName;
+use drey_core::operation::Operation;
 use drey_core::system::Permission;
+use drey_core::system::access::{BucketRights, Privileges};
 use drey_io::metrics::label_of;
 use drey_io::{OtherMember, runtime};
 use http::{HeaderMap, HeaderValue, header};

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::Cost;
+use drey_core::scheduler::cost::Cost;
 
 use crate::budgets::{Held, Resource};
 use crate::{Backend, Call};

@@ -1,10 +1,8 @@
 //! The memory of replies that are larger than usual. A write returns values of any size, and the page
 //! of a scan has at least one.
 
-use drey_core::Error;
-use drey_core::internal::{Operation, ReadOp, Reply, small_limits};
-use drey_core::limits;
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Operation, ReadMode, ReadOp, Reply};
+use drey_core::{Error, limits, small_limits};
 
 use crate::budgets::Resource;
 use crate::{Backend, Call};

@@ -11,9 +11,9 @@ use std::rc::Rc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drey_core::internal::{Command, Cost, Operation, ReadOp, Reply, Write};
 use drey_core::name::BucketName;
-use drey_core::operation::{self as released, ReadMode};
+use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Reply, Write};
+use drey_core::scheduler::cost::Cost;
 use drey_core::{Error, GroupId};
 use drey_io::calls::Ask;
 use drey_io::metrics::Started;
@@ -435,11 +435,6 @@ impl<B: Backend> Call<B> {
 impl<B: Backend> Ask for Call<B> {
     fn groups(&self) -> u32 {
         Call::groups(self)
-    }
-
-    #[allow(deprecated, reason = "it is released")]
-    async fn ask(&self, operation: released::Operation) -> Result<released::Reply, Error> {
-        self.request(operation.into()).await.map(Into::into)
     }
 
     async fn request(&self, operation: Operation) -> Result<Reply, Error> {

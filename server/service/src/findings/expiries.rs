@@ -3,8 +3,8 @@
 use std::time::SystemTime;
 
 use drey_client::proto::Finding;
-use drey_core::internal::access::NAME_BYTES_MAX;
 use drey_core::printable::printable;
+use drey_core::system::access::NAME_BYTES_MAX;
 use drey_io::NodeHandle;
 use drey_io::internal::{LastUses, members};
 

@@ -17,8 +17,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drey_client::proto::{Finding, StatusResponse};
-use drey_core::internal::Omission;
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::operation::bucket_state::Omission;
+use drey_core::sorted::IndirectSort;
 use drey_io::internal::{LastUses, state_of};
 use drey_io::{NodeHandle, runtime};
 use futures_lite::future::block_on;

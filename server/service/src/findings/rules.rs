@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use drey_client::proto::Finding;
-use drey_core::internal::sorted::IndirectSort;
-use drey_core::internal::{BucketState, CopyStage, CopyStatus};
+use drey_core::copies::{CopyStage, CopyStatus};
 use drey_core::limits::HISTORY_FOREVER_MS;
 use drey_core::operation::GroupStatus;
+use drey_core::operation::bucket_state::BucketState;
+use drey_core::sorted::IndirectSort;
 use drey_core::{GroupId, LogIndex, NodeId};
 use drey_io::Role;
 

@@ -106,7 +106,7 @@ fn indexes_are_a_finding_before_they_stop_writes_and_an_alarm_while_they_do() {
     use drey_core::DiskSpaceLevel::{Enough, Low};
     let states = [(75, Enough), (76, Enough), (101, Low), (80, Low)].map(|(used_bytes, level)| {
         let mut samples = Samples::default();
-        let indexes = (drey_core::internal::IndexMemory { used_bytes, max_bytes: 100 }, level);
+        let indexes = (drey_core::disk_space::IndexMemory { used_bytes, max_bytes: 100 }, level);
         samples.push(Sample { indexes, memory_budget_bytes: u64::MAX, ..Sample::default() });
         let found = rules::apply(&samples).into_iter().find(|finding| finding.kind == "large_indexes");
         found.map(|finding| super::means_no_space(&finding, None))

@@ -5,9 +5,9 @@
 
 use drey_client::proto::Finding;
 use drey_core::DiskSpaceLevel;
-use drey_core::internal::BucketState;
 use drey_core::limits::HISTORY_PER_BOUND;
 use drey_core::operation::BucketInfo;
+use drey_core::operation::bucket_state::BucketState;
 
 use super::rules::{of_bucket, of_member};
 use super::sample::Samples;

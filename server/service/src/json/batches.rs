@@ -5,8 +5,8 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use bytes::Bytes;
-use drey_core::internal::mark_default_ttls;
 use drey_core::limits::BATCH_OPS_MAX;
+use drey_core::machine::eviction::mark_default_ttls;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_core::{Error, Version};
@@ -209,24 +209,6 @@ impl TryFrom<Txn> for requests::Txn {
     }
 }
 
-#[allow(deprecated, reason = "it is released")]
-impl TryFrom<Batch> for drey_core::operation::Write {
-    type Error = Error;
-
-    fn try_from(json: Batch) -> Result<Self, Error> {
-        Ok(requests::Batch::try_from(json)?.into_operation().into())
-    }
-}
-
-#[allow(deprecated, reason = "it is released")]
-impl TryFrom<Txn> for drey_core::operation::Write {
-    type Error = Error;
-
-    fn try_from(json: Txn) -> Result<Self, Error> {
-        Ok(requests::Txn::try_from(json)?.into_operation().into())
-    }
-}
-
 fn operations(ops: Vec<Op>) -> Result<Vec<BatchOp>, Error> {
     ops.into_iter().map(BatchOp::try_from).collect()
 }
@@ -255,7 +237,7 @@ impl From<OpResult> for JsonResult {
     fn from(result: OpResult) -> JsonResult {
         JsonResult {
             affected: result.affected,
-            entry: result.entry.map(|entry| JsonEntry::of(entry.into_plain(), true)),
+            entry: result.entry.map(|entry| JsonEntry::of(entry, true)),
             keys: result.keys.into_iter().map(JsonData).collect(),
         }
     }

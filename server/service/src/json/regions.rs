@@ -1,7 +1,7 @@
 //! The regions of a cluster, in JSON and in words.
 
 use drey_client::proto::StatusResponse;
-use drey_core::internal::sorted::SortedSet;
+use drey_core::sorted::SortedSet;
 use schemars::JsonSchema;
 use serde::Serialize;
 

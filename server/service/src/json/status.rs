@@ -1,7 +1,8 @@
 //! The status of a node and of its cluster in JSON.
 
-use drey_client::proto::{GroupStatus, Limit, StatusResponse, member::Role};
-use drey_core::internal::sorted::IndirectSort;
+use drey_client::proto::member::Role;
+use drey_client::proto::{GroupStatus, Limit, StatusResponse};
+use drey_core::sorted::IndirectSort;
 use schemars::JsonSchema;
 use serde::Serialize;
 

@@ -146,7 +146,7 @@ impl JsonEntry {
 
     /// Like [`JsonEntry::new`], with the engine's type.
     #[doc(hidden)]
-    pub fn of(entry: drey_core::internal::Entry, has_value: bool) -> JsonEntry {
+    pub fn of(entry: drey_core::operation::Entry, has_value: bool) -> JsonEntry {
         let collection = entry.collection().map(|summary| Box::new(summary_message(summary).into()));
         JsonEntry {
             key: JsonData(entry.key),

@@ -4,11 +4,11 @@ use bytes::{Buf, Bytes};
 use drey_client::proto::{ConsumerGroup, KeyFacts, KeyLock};
 use drey_core::Error;
 use drey_core::collection::Kind;
-use drey_core::internal::locks::Behavior;
-use drey_core::internal::{ReadOp, Reason, Reply};
+use drey_core::error::Reason;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::keyspace::Query;
-use drey_core::operation::{KeyValue, ReadMode};
+use drey_core::operation::keyspace::locks::Behavior;
+use drey_core::operation::{KeyValue, ReadMode, ReadOp, Reply};
 use drey_io::calls::requests::routed;
 
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drey_client::proto::{KeySize, LargestKeysRequest, LargestKeysResponse};
 use drey_core::Error;
-use drey_core::internal::Entry;
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::Entry;
 use futures_lite::StreamExt;
 
 use super::scan::{Scan, scan};

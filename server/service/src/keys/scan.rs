@@ -11,9 +11,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_core::internal::{Operation, Page, ReadOp, Reply};
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{Moment, ReadMode};
+use drey_core::operation::{Moment, Operation, Page, ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version, ViewId};
 use drey_io::calls::requests::{self, FromReply, Request};

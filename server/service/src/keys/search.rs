@@ -4,10 +4,9 @@
 //! keys match.
 
 use bytes::Bytes;
-use drey_core::internal::Entry;
 use drey_core::limits::KEY_BYTES_MAX;
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::Moment;
+use drey_core::operation::{Entry, Moment};
 use drey_core::{Error, Version, ViewId};
 use futures_lite::StreamExt;
 

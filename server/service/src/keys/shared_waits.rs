@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::rc::{Rc, Weak};
 
 use drey_core::Error;
-use drey_core::internal::{Operation, Reply};
+use drey_core::operation::{Operation, Reply};
 use drey_io::{ClientId, runtime};
 use tokio::sync::Notify;
 

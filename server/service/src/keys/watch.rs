@@ -7,14 +7,12 @@
 use std::pin::Pin;
 
 use bytes::Bytes;
-use drey_core::internal::Changes;
-use drey_core::internal::{Operation, ReadOp, Reply};
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::{Changes, Operation, ReadOp, Reply};
 use drey_core::{Error, Version};
-use drey_io::ClientId;
 use drey_io::calls::watch::{WAIT, Watch, Watcher};
 use drey_io::metrics::Watching;
-use drey_io::runtime;
+use drey_io::{ClientId, runtime};
 use futures_lite::{Stream, stream};
 
 use super::shared_waits::{Operations, Wait};

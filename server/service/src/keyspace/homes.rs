@@ -4,10 +4,9 @@
 //! and the collections of Redis cannot be in a bucket that has one. So the first of these clients decides.
 
 use drey_core::Error;
-use drey_core::internal::access::Level;
-use drey_core::internal::{Command, Operation, Write};
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Command, Operation, ReadMode, Write};
 use drey_core::system::Permission;
+use drey_core::system::access::Level;
 use drey_io::ClientId;
 use drey_io::calls::states;
 

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::access::KeySet;
-use drey_core::internal::locks::{Action, GuardedOp, Locking};
 use drey_core::operation::ReadMode::Linearizable;
+use drey_core::operation::keyspace::locks::{Action, GuardedOp, Locking};
 use drey_core::operation::keyspace::{Header, KeyspaceWrite, Lease, Outcome, Refusal};
 use drey_core::operation::{Transaction, TransactionOp};
 use drey_core::system::Permission;
+use drey_core::system::access::KeySet;
 use drey_io::calls::requests::{self, LeaseReply, LeasesReply};
 
 use super::{Keyspace, wrong_outcome};

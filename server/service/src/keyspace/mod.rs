@@ -7,21 +7,17 @@ mod pages;
 pub(crate) mod parts;
 pub(crate) mod watch;
 
-use drey_core::internal::access::{ETCD_BUCKET, Privileges};
-use drey_core::internal::small_limits;
-use drey_core::internal::{Command, Operation, ReadOp, Reply, Write};
 use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
-use drey_core::name::BucketName;
-use drey_core::name::KeyRange;
+use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::keyspace::{Header, ImportState, ImportStep, KeyspaceRead, KeyspaceWrite, Outcome};
-use drey_core::operation::{Branch, Moment, ReadMode, Transaction};
+use drey_core::operation::{Branch, Command, Moment, Operation, ReadMode, ReadOp, Reply, Transaction, Write};
 use drey_core::placement::group_of;
 use drey_core::system::Permission;
-use drey_core::{Error, GroupId, Version};
-use drey_io::ClientId;
+use drey_core::system::access::{ETCD_BUCKET, Privileges};
+use drey_core::{Error, GroupId, Version, small_limits};
 use drey_io::calls::Ask;
 use drey_io::calls::requests::{self, DescribedReply, FromReply, Request};
-use drey_io::runtime;
+use drey_io::{ClientId, runtime};
 
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::large_json::ITEMS_ON_EXECUTOR_MAX;

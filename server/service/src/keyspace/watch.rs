@@ -2,10 +2,9 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use drey_core::internal::{Operation, Reply};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::ReadMode;
 use drey_core::operation::keyspace::{Event, EventsEnd, EventsRead, FIRST_VERSION, Header, KeyspaceRead, Outcome};
+use drey_core::operation::{Operation, ReadMode, Reply};
 use drey_core::{Error, Version};
 use drey_io::metrics::Watching;
 use futures_lite::future;

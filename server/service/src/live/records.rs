@@ -8,7 +8,7 @@ use std::time::Duration;
 use drey_client::proto::{BusyClient, BusyKey, CallsRequest, CallsResponse};
 pub use drey_client::proto::{ServedCall, SlowCall};
 use drey_core::Error;
-use drey_core::internal::sorted::{IndirectSort, SortedMap};
+use drey_core::sorted::{IndirectSort, SortedMap};
 use drey_core::system::{Grant, Permission};
 use drey_io::calls::buckets::join_all;
 use drey_io::internal::state_of;

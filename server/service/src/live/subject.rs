@@ -1,10 +1,10 @@
 //! What an operation is about: its kind, its bucket and its first key.
 
 use bytes::Bytes;
-use drey_core::internal::key_uses::{Keys, UsesKeys};
-use drey_core::internal::{Operation, ReadOp};
 use drey_core::name::{BucketName, Key};
+use drey_core::operation::key_uses::{Keys, UsesKeys};
 use drey_core::operation::keyspace::KeyspaceRead;
+use drey_core::operation::{Operation, ReadOp};
 use drey_io::metrics::{TASK_LABEL, label_of};
 
 /// The subject of an operation. Creating it copies no key.

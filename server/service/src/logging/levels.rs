@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 

@@ -5,8 +5,8 @@
 
 use std::fmt;
 
-use drey_core::internal::WRITE_NAMES;
 use drey_core::name::BucketName;
+use drey_core::operation::WRITE_NAMES;
 use drey_core::placement::group_of;
 use prometheus_client::registry::Unit;
 use tonic::Code;

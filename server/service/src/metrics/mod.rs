@@ -13,9 +13,9 @@ use std::fmt;
 
 use drey_client::proto::Finding;
 use drey_core::Error;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, GroupStatus, LimitStatus, ReadMode};
+use drey_core::sorted::SortedMap;
 use drey_io::internal::PeerTraffic;
 use drey_io::metrics::Measured;
 use drey_io::store::StoreReads;

@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_io::metrics::{Durations, Histogram};
 use tonic::Code;
 

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use drey_client::proto::{PromoteRequest, PromoteResponse, StandbyStatus, StatusRequest, StatusResponse};
 use drey_core::Error;
-use drey_core::internal::regions::{RegionChange, check_region};
-use drey_core::internal::{Command, Operation, Write};
 use drey_core::name::BucketName;
+use drey_core::operation::{Command, Operation, Write};
 use drey_core::system::Member;
+use drey_core::system::regions::{RegionChange, check_region};
 use drey_core::wire::format::{FORMAT_WITH_REGIONS, FORMAT_WITH_SIGNED_FENCES};
 use drey_io::NodeHandle;
 use drey_io::calls::Ask;

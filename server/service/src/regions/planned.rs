@@ -3,9 +3,9 @@
 
 use drey_client::proto::{PromoteResponse, StatusResponse};
 use drey_core::Error;
-use drey_core::internal::Operation;
-use drey_core::internal::regions::RegionChange;
 use drey_core::limits::VOTERS_MAX;
+use drey_core::operation::Operation;
+use drey_core::system::regions::RegionChange;
 use drey_core::system::{Member, Members, Vote};
 use drey_core::wire::format::FORMAT_WITH_REGIONS;
 use drey_io::calls::Ask;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use drey_client::proto::{self, StatusRequest, StatusResponse};
-use drey_core::internal::CopyStatus;
+use drey_core::copies::CopyStatus;
 use drey_core::name::BucketName;
 use drey_core::operation::{GroupStatus, LimitStatus, ScrubStatus};
 use drey_core::system::Member;

@@ -8,8 +8,9 @@ use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
+use drey_cli as cli;
+use drey_cli::Command;
 use drey_io::store::StoreReads;
-use drey_server::cli::{self, Command};
 use drey_server::start;
 
 use super::Cost;

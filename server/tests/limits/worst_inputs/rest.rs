@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use drey_core::internal::small_limits::{BATCH_OPS_MAX, VALUE_BYTES_MAX};
 use drey_core::limits::KEY_BYTES_MAX;
+use drey_core::small_limits::{BATCH_OPS_MAX, VALUE_BYTES_MAX};
 use serde_json::{Value, json};
 
 use super::grpc::{LARGE_KEYS, REQUEST_BYTES, current_version, store, store_large, store_small};

@@ -19,7 +19,7 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Operation, Write};
 use drey_io::{Config, Engine};
 use drey_server::listen;
-use drey_server::service::{Budgets, Settings};
+use drey_service::{Budgets, Settings};
 use futures_lite::future::block_on;
 use tempfile::TempDir;
 

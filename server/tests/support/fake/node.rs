@@ -6,10 +6,10 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use drey_server::proto::buckets_server::BucketsServer;
-use drey_server::proto::cluster_server::ClusterServer;
-use drey_server::proto::health::health_server::HealthServer;
-use drey_server::proto::kv_server::KvServer;
+use drey_grpc::proto::buckets_server::BucketsServer;
+use drey_grpc::proto::cluster_server::ClusterServer;
+use drey_grpc::proto::health::health_server::HealthServer;
+use drey_grpc::proto::kv_server::KvServer;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tonic::body::Body;

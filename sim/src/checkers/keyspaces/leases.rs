@@ -1,8 +1,8 @@
 //! The times of leases: each lasts as long as its holder was promised, and none returns after its end.
 
 use drey_core::Version;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::operation::keyspace::Lease;
+use drey_core::sorted::SortedMap;
 
 use crate::checkers::expiry::WALL_CLOCK_SKEW_MS_MAX;
 use crate::checkers::{Violation, ensure};

@@ -10,13 +10,13 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::Knob;
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::knobs::Knob;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::keyspace::{
     Event, EventsRead, FIRST_VERSION, Found, ImportStep, ImportedChange, Lease, Query,
 };
 use drey_core::operation::{Branch, KeyValue, Transaction, TransactionOp};
+use drey_core::sorted::{SortedMap, SortedSet};
 
 use super::{Violation, ensure};
 use crate::plan::Plan;

@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::sorted::{IndirectSort, SortedMap};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::keyspace::{Event, Found, Query, SortField};
 use drey_core::operation::{
     BatchOp, Branch, Comparison, Condition, Entry, KeyValue, Operand, Relation, Transaction, TransactionOp,
     TransactionResult,
 };
+use drey_core::sorted::{IndirectSort, SortedMap};
 
 pub(super) type State = SortedMap<Bytes, KeyValue>;
 
@@ -132,7 +132,7 @@ impl Run<'_> {
         let (old, version) = (self.state.get(key.as_bytes()), Version(self.states.len() as u64));
         let (created, puts, old_lease) = old.map_or((version, 0, 0), |old| (old.created, old.puts, old.lease));
         let value = value.or(old.map(|old| old.entry.value.clone())).unwrap_or_default();
-        let entry = Entry { key: key.as_bytes().clone(), value, version, ttl_ms: None };
+        let entry = Entry::plain(key.as_bytes().clone(), value, version, None);
         self.change(vec![KeyValue::new(entry, created, puts + 1, lease.unwrap_or(old_lease))], with_previous);
     }
 

@@ -1,12 +1,12 @@
 //! A drill on the records of users.
 
-use drey_core::internal;
-use drey_core::internal::access::{
-    AccessChange, Buckets, KeyGrant, Level, NAME_BYTES_MAX, RECORD_BYTES_MAX, Record, Secret, SecretKind, User,
-};
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::Write;
 use drey_core::operation::{Command, Operation};
 use drey_core::system::Identities;
+use drey_core::system::access::{
+    AccessChange, Buckets, KeyGrant, Level, NAME_BYTES_MAX, RECORD_BYTES_MAX, Record, Secret, SecretKind, User,
+};
 
 use crate::drills::client::{DrillClient, Stop, empty_range, ensure, prefix};
 use crate::drills::members::read_members;
@@ -67,6 +67,6 @@ fn put(read: &Identities, records: impl IntoIterator<Item = Record>) -> Operatio
 }
 
 fn operation(change: AccessChange) -> Operation {
-    let write = internal::Write::ChangeAccess(change.into()).into();
+    let write = Write::ChangeAccess(change.into()).into();
     Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write })
 }

@@ -3,7 +3,7 @@
 use drey_core::archive::{self, loading_writes};
 use drey_core::collection::{Element, Kind, Part};
 use drey_core::limits::BITMAP_BYTES_MAX;
-use drey_core::operation::ExtendedWrite;
+use drey_core::operation::Write;
 
 use super::archives::archive;
 use crate::drills::client::{DrillClient, Stop, broken, key};
@@ -48,7 +48,7 @@ pub(super) fn collections(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         let parts = vec![part("set", Kind::Set, &["z"]), wrong];
         client.refuses(
             "a wrong part is refused",
-            ExtendedWrite::Load { parts, is_restore: true },
+            Write::Load { parts: parts.into(), is_restore: true },
             "invalid_argument",
         )?;
     }

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use drey_core::archive::{Part, Record, expiring_batches, restoring_batches, unfinished_names};
-use drey_core::internal::sorted::SortedMap;
 use drey_core::limits::{BUCKETS_PER_GROUP_MAX, FORMER_VALUE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{ChangesRead, ExtendedRead, ExtendedWrite, Moment, Page, ReadOp, Reply, Write};
+use drey_core::operation::{ChangesRead, Moment, Page, ReadOp, Reply, Write};
+use drey_core::sorted::SortedMap;
 use drey_core::{Error, Version};
 
 use super::archives::archive;
@@ -26,7 +26,7 @@ pub(super) fn histories(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 
 fn create(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.use_new_bucket();
-    client.extended(ExtendedWrite::CreateBucket {
+    client.extended(Write::CreateWithHistory {
         default_ttl_ms: None,
         max_bytes: None,
         if_not_exists: false,
@@ -64,7 +64,9 @@ fn restored_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         now.iter().map(|it| &it.key).eq(states[states.len() - 1].1.keys()),
         now,
     )?;
-    let get_at = |at| client.read(ExtendedRead::GetAt { keys: vec![key("busy")], at }.of(client.bucket.clone()));
+    let get_at = |at| {
+        client.read(ReadOp::GetAt { bucket: client.bucket.clone(), keys: vec![key("busy")], at, bytes_max: usize::MAX })
+    };
     let (in_gap, in_future) = (get_at(Moment::Version(lost)), get_at(Moment::TimeMs(u64::MAX >> 2)));
     client.fails("a lost version cannot be read", in_gap, "compacted")?;
     client.fails("the future cannot be read", in_future, "future_version")?;
@@ -83,7 +85,7 @@ fn restored_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 fn changes_from(client: &mut DrillClient<'_>, from: Version) -> Result<Reply, Stop> {
     let (bucket, range) = (client.bucket.clone(), KeyRange::default());
     let read = ChangesRead { bucket, range, from: Some(from), waits: false, with_previous: false, bytes_max: 1 };
-    client.succeeds(client.read(ReadOp::Changes(Box::new(read))))
+    client.succeeds(client.read(ReadOp::changes(Box::new(read))))
 }
 
 /// A history with a large value that does not compress goes through an archive.
@@ -129,7 +131,7 @@ fn check_states(client: &mut DrillClient<'_>, states: &States) -> Result<(), Sto
 
 fn scan_at(client: &DrillClient<'_>, at: Moment, reverse: bool) -> ReadOp {
     let range = KeyRange::default();
-    ExtendedRead::ScanAt { range, limit: 0, reverse, keys_only: false, at }.of(client.bucket.clone())
+    ReadOp::ScanAt { bucket: client.bucket.clone(), range, limit: 0, reverse, keys_only: false, at }
 }
 
 /// Replaces the client's bucket. Until its history is whole, the new one cannot be compacted or renamed.
@@ -142,10 +144,10 @@ fn restore(client: &mut DrillClient<'_>, archived: Vec<Part>, last: Version, is_
     for (part, archived) in (0..).zip(&archived[1..]) {
         match archived {
             Part::History(steps) => {
-                let replay = |part| ExtendedWrite::Replay { part, steps: steps.clone(), is_copy };
+                let replay = |part| Write::Replay { part, steps: steps.clone(), is_copy };
                 client.refuses("parts come in order", replay(part + 1), "invalid_argument")?;
                 if part > 0 {
-                    client.refuses("a part is not compacted", ExtendedWrite::Compact { to: Moment::Now }, "refused")?;
+                    client.refuses("a part is not compacted", Write::Compact { to: Moment::Now }, "refused")?;
                     client.fails("a part is not renamed", client.write(rename(created_version)), "invalid_argument")?;
                 }
                 created_version = match client.extended(replay(part))? {
@@ -170,9 +172,9 @@ fn restore(client: &mut DrillClient<'_>, archived: Vec<Part>, last: Version, is_
 
 fn mistakes(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     let buckets = vec![BucketName::DEFAULT; BUCKETS_PER_GROUP_MAX + 1];
-    let describe = client.read(ExtendedRead::Histories { buckets }.of(client.bucket.clone()));
+    let describe = client.read(ReadOp::Histories { bucket: client.bucket.clone(), buckets, bytes_max: usize::MAX });
     client.fails("a read describes only as many histories as a group has", describe, "invalid_argument")?;
-    client.refuses("a history lasts a second", ExtendedWrite::SetHistory { keep_ms: Some(1) }, "invalid_argument")
+    client.refuses("a history lasts a second", Write::SetHistory { keep_ms: Some(1) }, "invalid_argument")
 }
 
 /// The next page of a scan must not come from another history.
@@ -184,7 +186,7 @@ fn ended_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         reply => return Err(broken("a scan has two pages", reply)),
     };
     for keep_ms in [None, Some(KEEP_MS)] {
-        client.extended(ExtendedWrite::SetHistory { keep_ms })?;
+        client.extended(Write::SetHistory { keep_ms })?;
     }
     client.get("0")?;
     client.fails("a scan ends with its history", client.read(ReadOp::ScanNext { view }), "compacted")?;

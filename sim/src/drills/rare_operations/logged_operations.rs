@@ -3,8 +3,8 @@
 
 use bytes::Bytes;
 use drey_core::collection::Kind;
-use drey_core::collection::internal::{ITEMS_MAX, POPPED_BYTES_MAX, ProgramBuilder, Returned, Verb};
-use drey_core::operation::{ExtendedWrite, Reply, Write};
+use drey_core::collection::operation::{ITEMS_MAX, POPPED_BYTES_MAX, ProgramBuilder, Returned, Verb};
+use drey_core::operation::{Reply, Write};
 
 use super::collections::{archived_parts, load, part};
 use crate::drills::client::{DrillClient, Stop, all_served, broken, create_bucket, ensure, key, put};
@@ -31,7 +31,7 @@ pub(super) fn logged_operations(client: &mut DrillClient<'_>) -> Result<(), Stop
     load(client, vec![list("large", &large), list("list", &element), part("set", Kind::Set, &["a"])])?;
     let mut appended = list("large", "small");
     appended.position = 4;
-    client.extended(ExtendedWrite::Load { parts: vec![appended], is_restore: true })?;
+    client.extended(Write::Load { parts: vec![appended].into(), is_restore: true })?;
     client.apply([put("plain", large)])?;
     let before = archived_parts(client)?;
     let refused: [(Verb, &str, &[&str]); 3] =
@@ -55,7 +55,7 @@ pub(super) fn logged_operations(client: &mut DrillClient<'_>) -> Result<(), Stop
     expiring_fields(client)?;
 
     begin_logging(client)?;
-    let history = ExtendedWrite::SetHistory { keep_ms: Some(1_000) }.into_write().expect("it is valid");
+    let history = Write::SetHistory { keep_ms: Some(1_000) }.checked().expect("it is valid");
     let replacement = [Write::DropBucket { created_version: None }, create_bucket(None, None), history];
     all_served(&client.request_all(replacement.map(|write| client.write(write)))?)?;
     let found = run(client, &[(Verb::PushBack, "list", &["a"])])?;
@@ -91,7 +91,7 @@ fn run(client: &mut DrillClient<'_>, operations: &[(Verb, &str, &[&str])]) -> Re
         program.with(*verb, &key(*name), &arguments)
     });
     match client.succeeds(request_of_operations(client.bucket.clone(), &program.expect("it is small").finish()))? {
-        Reply::Entry(Some(reply)) => Ok(returned(&reply.value)),
+        Reply::Task(reply) => Ok(returned(&reply)),
         reply => Err(broken("a task has a reply", reply)),
     }
 }

@@ -1,9 +1,9 @@
 //! A bucket gets a maximum size below its size, and then evicts keys.
 
 use drey_core::collection::Kind;
-use drey_core::internal::{self, LimitsChange, Policy};
+use drey_core::machine::settings::{LimitsChange, Policy};
 use drey_core::name::KeyRange;
-use drey_core::operation::{BatchOp, ExtendedRead, ExtendedWrite, Reply, Write};
+use drey_core::operation::{BatchOp, ReadOp, Reply, Write};
 
 use super::collections::{load, part};
 use crate::drills::client::{DrillClient, Stop, ensure, has_code, key, put};
@@ -33,15 +33,16 @@ pub(super) fn quotas(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 fn nearly_full(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.use_new_bucket();
     client.create(None, Some(10_000))?;
-    client.extended(ExtendedWrite::Protect { is_protected: true })?;
-    for read in [ExtendedRead::Growing, ExtendedRead::Protected] {
-        let listed = client.succeeds(client.read(read.of(client.bucket.clone())))?;
+    client.extended(Write::Protect { is_protected: true })?;
+    for read in [ReadOp::Growing { bucket: client.bucket.clone() }, ReadOp::Protected { bucket: client.bucket.clone() }]
+    {
+        let listed = client.succeeds(client.read(read))?;
         let is_listed = matches!(&listed, Reply::Buckets(found) if found.iter().any(|it| it.name == client.bucket));
         ensure("a group lists its bounded and its protected buckets", is_listed, listed)?;
     }
-    let read = ExtendedRead::States { is_of_group: false }.of(client.bucket.clone());
-    let reply = drey_core::internal::Reply::from(client.succeeds(client.read(read))?);
-    let is_described = matches!(&reply, drey_core::internal::Reply::States(states)
+    let read = ReadOp::States { bucket: client.bucket.clone(), is_of_group: false };
+    let reply = drey_core::operation::Reply::from(client.succeeds(client.read(read))?);
+    let is_described = matches!(&reply, drey_core::operation::Reply::States(states)
         if matches!(&states[..], [state] if state.is_protected && state.info.max_bytes == Some(10_000)));
     ensure("one read describes all aspects of a bucket", is_described, reply)?;
     client.apply([put("filling", vec![0; 9_800])])?;
@@ -62,13 +63,13 @@ fn evict(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     };
     client.apply((2..9).map(page))?;
     let change = LimitsChange::new(Some(0), Some(5 * PAGE_BYTES as u64 / 2), Some(true));
-    client.succeeds(client.write(internal::Write::SetLimits(change).into()))?;
+    client.succeeds(client.write(Write::SetLimits(change).into()))?;
     let until_ms = client.world.now_ms() + EVICTED_WITHIN_MS;
     while client.list(KeyRange::default())?.len() > 3 && client.world.now_ms() < until_ms {}
     let left = client.list(KeyRange::default())?;
     let are_right = left.iter().map(|entry| &entry.key).eq(["kept", "page/1", "page/2"]);
     ensure("an eviction takes as few keys as it must, and those that expire soonest", are_right, left)?;
-    let listed = client.succeeds(client.read(ExtendedRead::Policies.of(client.bucket.clone())))?;
+    let listed = client.succeeds(client.read(ReadOp::Policies { bucket: client.bucket.clone() }))?;
     let entries = if let Reply::Entries(entries) = &listed { &entries[..] } else { &[] };
     let own = entries.iter().flatten().find(|entry| entry.key == client.bucket.as_bytes());
     let evicted_keys = own.and_then(|entry| Policy::decode(entry.value.clone())).map(|policy| policy.evicted_keys);

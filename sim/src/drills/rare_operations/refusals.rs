@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use drey_core::NodeId;
 use drey_core::archive::unfinished_names;
-use drey_core::internal::regions::RegionChange;
-use drey_core::operation::ExtendedWrite;
+use drey_core::operation::Write;
+use drey_core::system::regions::RegionChange;
 
 use crate::drills::client::{DrillClient, Stop};
 use crate::scenarios::regions::region_request;
@@ -33,6 +33,6 @@ fn replay_without_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.use_new_bucket();
     client.bucket = unfinished_names(&client.bucket, client.plan.groups).next().expect("there are many");
     client.create(None, None)?;
-    let replay = ExtendedWrite::Replay { part: 0, steps: NO_STEPS, is_copy: false };
+    let replay = Write::Replay { part: 0, steps: NO_STEPS, is_copy: false };
     client.refuses("a replay must begin a history", replay, "no_history")
 }

@@ -12,9 +12,9 @@ mod segment;
 
 use std::rc::Rc;
 
-use drey_core::internal::sorted::SortedMap;
 use drey_core::log::{BLOCK_BYTES, LogConfig, SegmentId};
 use drey_core::recovery::lost_store::Positions;
+use drey_core::sorted::SortedMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::faults::{Fault, Faults};

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::rng::Rng;

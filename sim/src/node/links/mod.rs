@@ -19,7 +19,7 @@ mod ways;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::system::Members;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::{FORMAT_OLDEST, FORMAT_WITH_MOVES};
@@ -272,7 +272,7 @@ impl Links {
     pub fn send(&mut self, to: NodeId, shard: usize, envelope: &Envelope) -> &[u8] {
         let Some(peer) = self.peers.get_mut(&to) else { return encoded(envelope, &mut self.lost) };
         peer.has_last_waited = false;
-        match peer.out[shard].push(envelope) {
+        match peer.out[shard].add(envelope) {
             Ok((0, bytes)) => {
                 peer.has_last_waited = true;
                 bytes
@@ -521,7 +521,7 @@ fn take_header(datagram: &mut Bytes) -> Result<(u64, Bytes, Vec<Ack>), &'static 
 
 fn encoded<'a>(envelope: &Envelope, out: &'a mut Vec<u8>) -> &'a [u8] {
     out.clear();
-    frame::encode_envelope(envelope, out);
+    frame::put_envelope(envelope, out);
     out
 }
 

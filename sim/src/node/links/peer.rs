@@ -1,7 +1,7 @@
 //! The state of a link to one peer.
 
 use bytes::Bytes;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::handshake::Hello;
@@ -87,7 +87,7 @@ impl Peer {
         }
         let reader = self.readers.entry(hello.shard).or_insert_with(|| frame::FrameReader::of(format));
         for frame in frames {
-            match reader.read_with_notices(frame.clone(), &mut self.notices).map_err(|error| error.to_string())? {
+            match reader.receive(frame.clone(), &mut self.notices).map_err(|error| error.to_string())? {
                 Some(envelopes) => received.frames.push(ReceivedFrame { shard: hello.shard, bytes: frame, envelopes }),
                 None => received.late += 1,
             }

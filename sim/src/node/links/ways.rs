@@ -4,8 +4,8 @@
 //! A relayed link takes the datagrams of the direct one. It delivers for as long as both of its hops would.
 
 use drey_core::NodeId;
-use drey_core::internal::route::{RELAY_AFTER_MS, Route};
 use drey_core::wire::format::FORMAT_WITH_RELAYS;
+use drey_core::wire::route::{RELAY_AFTER_MS, Route};
 
 use super::Links;
 use crate::world::shared::Shared;

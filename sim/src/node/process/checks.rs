@@ -47,7 +47,7 @@ impl Process {
     fn check_failed_shard(&mut self, number: usize, shared: &mut Shared) {
         let (now, mut outputs) = (self.clock.read(shared.now_ms), Vec::new());
         let request = Request { deadline_ms: u64::MAX, operation: Operation::Status };
-        self.shards[number].shard.step(now, Input::Request(RequestId(0), request), &mut outputs);
+        self.shards[number].shard.receive(now, Input::Request(RequestId(0), request), &mut outputs);
         if !matches!(outputs[..], [Output::Reply(_, Err(Error::NotReady(_)))]) {
             let seen = format!("node {} shard {number} has failed, and answers {outputs:?}", self.node);
             shared.record_violation(Violation::new("each request is answered once", seen));

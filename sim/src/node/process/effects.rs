@@ -92,15 +92,13 @@ pub struct EffectRunner<'a> {
     pub carried: &'a mut usize,
 }
 
-impl Effects for EffectRunner<'_> {
-    fn perform(&mut self, output: Output) {
+impl EffectRunner<'_> {
+    pub(super) fn perform(&mut self, output: Output) {
         if self.begin(&output) {
             self.start(output);
         }
     }
-}
 
-impl EffectRunner<'_> {
     /// Records an effect. Returns whether the process lives to start it.
     pub(super) fn begin(&mut self, output: &Output) -> bool {
         if self.died.is_some() || self.dies_before(output) {

@@ -3,10 +3,10 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drey_core::internal::AtRest;
 use drey_core::machine::keys::KIND_HEAP;
 use drey_core::name::KeyRange;
 use drey_core::raft::Configuration;
+use drey_core::storage_jobs::inspection::AtRest;
 use drey_core::store::Read;
 use drey_core::{GroupId, NodeId};
 

@@ -1,6 +1,8 @@
 //! Runs the storage jobs of a process, and checks the state that each leaves behind.
 
-use drey_core::internal::{Knob, StorageDone, StorageJob, StorageSchedule};
+use drey_core::knobs::Knob;
+use drey_core::scheduler::storage::StorageSchedule;
+use drey_core::storage_jobs::{StorageDone, StorageJob};
 
 use super::Process;
 use super::reads::PoolWork;

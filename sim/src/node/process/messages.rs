@@ -53,7 +53,7 @@ impl Process {
                 continue;
             }
             // The released form does not show that a change of users is for the system group.
-            let group = drey_core::internal::Operation::from(asked.operation.clone()).group(self.config.groups);
+            let group = drey_core::operation::Operation::from(asked.operation.clone()).group(self.config.groups);
             let shard = group.map_or(0, |group| self.shard_of(group));
             let now_ms = self.clock.read(shared.now_ms).mono_ms;
             let deadline_ms = now_ms + asked.deadline_in_ms;
@@ -78,11 +78,11 @@ impl Process {
     pub(super) fn submit(&mut self, command: Command, now_ms: u64, shared: &mut Shared) {
         self.submitted += 1;
         let id = RequestId(SUBMITTED + self.submitted);
-        let shard = self.shard_of(drey_core::internal::Command::from(command.clone()).group(self.config.groups));
+        let shard = self.shard_of(drey_core::operation::Command::from(command.clone()).group(self.config.groups));
         let request = Request { deadline_ms: now_ms + SUBMIT_TIMEOUT_MS, operation: Operation::Write(command) };
         shared.trace.hash_only(&(self.node, shard, id, &request));
         // If it is refused, the shard makes it again.
-        let _ = self.shards[shard].inbox.request(id, request);
+        let _ = self.shards[shard].inbox.add_request(id, request);
     }
 
     /// Receives a datagram of an impostor that claims to be a peer. Returns whether the node
@@ -109,7 +109,7 @@ impl Process {
     pub fn receive_false_message(&mut self, from: NodeId, envelope: Envelope, shared: &mut Shared) {
         let shard = self.shard_of(envelope.group);
         shared.trace.event(format_args!("n{} <- lie of n{from}: {envelope:?}", self.node));
-        self.shards[shard].inbox.push(Input::Message(from, envelope));
+        self.shards[shard].inbox.add(Input::Message(from, envelope));
     }
 
     /// Takes a datagram of a peer.
@@ -161,7 +161,7 @@ impl Process {
                 shared.coverage.message(&envelope);
                 let input = Input::Message(peer, envelope);
                 shared.trace.hash_only(&(self.node, shard, InputFingerprint(&input)));
-                self.shards[shard].inbox.push(input);
+                self.shards[shard].inbox.add(input);
             }
         }
     }

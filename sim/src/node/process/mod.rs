@@ -21,15 +21,15 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use drey_core::config::{Config, LiveSettings};
-use drey_core::internal::route::check_every_ms;
-use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{self, Output, StorageDone, turn};
 use drey_core::log::SegmentId;
 use drey_core::placement::shard_of;
-use drey_core::storage_jobs::{StorageJob, StorageWorker};
+use drey_core::scheduler::storage::StorageRequest;
+use drey_core::sorted::SortedMap;
+use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
-use drey_core::{DiskSpace, GroupId, Inbox, Input, NodeId, RequestId, Shard};
+use drey_core::wire::route::check_every_ms;
+use drey_core::{DiskSpace, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};
 
 use crate::checkers::Violation;
 use crate::driver::Net;
@@ -170,7 +170,7 @@ impl Process {
             shards.iter_mut().for_each(|running| running.shard.enable_spool());
         }
         // The writes of the recovery must not wait for the first tick.
-        shards.iter_mut().for_each(|shard| shard.inbox.push(Input::Tick));
+        shards.iter_mut().for_each(|shard| shard.inbox.add(Input::Tick));
         Process {
             batches: read_batches::Batches::new(Rng::stream(plan.seed, "read batches", host as u64), shards.len()),
             host,
@@ -337,7 +337,7 @@ impl Process {
         if matches!(input, Input::PeerDown(_)) {
             *shared.exchange.links_lost.entry(self.host).or_default() += 1;
         }
-        self.shards.iter_mut().for_each(|shard| shard.inbox.push(input.clone()));
+        self.shards.iter_mut().for_each(|shard| shard.inbox.add(input.clone()));
     }
 
     /// Tells the shards which effects are complete.
@@ -365,7 +365,7 @@ impl Process {
                 }
                 Completion::Job(number) => {
                     let Running { jobs, threads, .. } = &mut self.shards[number];
-                    threads.schedule.extend(jobs.pop_front().map(|job| internal::StorageRequest::Job(job.into())));
+                    threads.schedule.extend(jobs.pop_front().map(|job| StorageRequest::Job(job.into())));
                     continue;
                 }
                 Completion::Retry(number, segment) => {
@@ -375,7 +375,7 @@ impl Process {
                 Completion::Wake(number) => (number, Input::Tick),
             };
             self.record_input(number, &input, disk, shared);
-            self.shards[number].inbox.push(input);
+            self.shards[number].inbox.add(input);
         }
         (0..self.shards.len()).for_each(|number| self.run_storage_threads(number, disk, shared));
         if self.is_dead() {
@@ -392,7 +392,7 @@ impl Process {
     /// Adds the result of a job to a shard's inbox. Only the trace gets the released type.
     fn pass_on(&mut self, number: usize, done: StorageDone, disk: &mut Disk, shared: &mut Shared) {
         self.record_input(number, &Input::Storage(done.clone().into()), disk, shared);
-        self.shards[number].inbox.add(internal::Input::Storage(done));
+        self.shards[number].inbox.add(Input::Storage(done));
     }
 
     fn record_input(&self, number: usize, input: &Input, disk: &mut Disk, shared: &mut Shared) {
@@ -435,7 +435,7 @@ impl Process {
                 }
                 shared.trace.hash_only(&InputFingerprint(&Input::Tick));
                 shared.coverage.input(&Input::Tick);
-                running.inbox.push(Input::Tick);
+                running.inbox.add(Input::Tick);
             }
             // The time is an input of the turn.
             shared.trace.hash_only(&(self.node, number, now.mono_ms, now.wall_ms));

@@ -1,8 +1,8 @@
 //! The effects that a process has started and that are not complete yet.
 
 use drey_core::Ticket;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::log::SegmentId;
+use drey_core::sorted::SortedMap;
 
 use crate::node::disk::DiskOp;
 

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::Members;
 use drey_core::{GroupId, Input, LogIndex, NodeId, Term};
 

@@ -3,10 +3,10 @@
 use std::mem;
 
 use drey_core::executor::Task;
-use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{Operation, ReadBatches, ReadOp, Reply, Request, Verdict};
-use drey_core::operation::ReadMode;
+use drey_core::operation::{Operation, ReadMode, ReadOp, Reply, Request};
 use drey_core::placement::{group_of, shard_of};
+use drey_core::sorted::SortedMap;
+use drey_core::storage_jobs::read_batches::{ReadBatches, Verdict};
 use drey_core::{Error, GroupId, RequestId};
 
 use super::{Process, SUBMITTED};

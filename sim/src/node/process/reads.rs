@@ -4,15 +4,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drey_core::copies::{ChunkStart, CopyWarning, SpoolJob};
 use drey_core::executor::Round;
-use drey_core::internal::ChunkStart;
-use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{
-    CopyWarning, Effects, Envelope, Output, SpoolJob, StorageDone, StorageJob, StorageRequest, TicketedRead,
+use drey_core::scheduler::storage::StorageRequest;
+use drey_core::sorted::SortedMap;
+use drey_core::storage_jobs::{
+    BackgroundRead, Preparation, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead,
 };
-use drey_core::storage_jobs::{BackgroundRead, Preparation, Reader, SlowRead, StateView};
-use drey_core::wire::Notice;
-use drey_core::{GroupId, LogIndex, NodeId, ReadRound, Ticket};
+use drey_core::wire::{Envelope, Notice};
+use drey_core::{Effects, GroupId, LogIndex, NodeId, Output, ReadRound, Ticket};
 
 use super::effects::EffectRunner;
 use super::{Process, Running};
@@ -104,14 +104,8 @@ impl Effects for KeepingReads<'_, '_> {
         self.rounds.push(round);
     }
 
-    fn observe(&mut self, _: ReadRound) {}
-
-    fn send_lazily(&mut self, peer: NodeId, envelope: Envelope) {
-        self.perform(Output::Send(peer, envelope));
-    }
-
     fn perform(&mut self, output: Output) {
-        let Output::Storage(mut job) = output else { return drey_core::Effects::perform(self.runner, output.into()) };
+        let Output::Storage(mut job) = output else { return self.runner.perform(output) };
         if !self.runner.begin(&Output::Storage(job.clone()).into()) {
             return;
         }

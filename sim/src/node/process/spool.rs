@@ -1,8 +1,8 @@
 //! The spool of a shard. Its jobs end out of order, and sometimes fail. It goes with the process.
 
 use drey_core::Ticket;
-use drey_core::internal::sorted::SortedMap;
-use drey_core::internal::{SpoolBlock, SpoolDone, SpoolJob};
+use drey_core::copies::{SpoolBlock, SpoolDone, SpoolJob};
+use drey_core::sorted::SortedMap;
 
 use super::Process;
 use super::effects::job_ms;

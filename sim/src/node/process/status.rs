@@ -1,8 +1,9 @@
 //! Requests that concern the whole node. Each shard answers for its groups, as in the real server.
 
-use drey_core::internal::sorted::IndirectSort;
-use drey_core::internal::{NodeReadiness, ReplicaReadiness};
 use drey_core::operation::{Operation, Reply, Request, ShardStatus};
+use drey_core::readiness::NodeReadiness;
+use drey_core::replica::readiness::ReplicaReadiness;
+use drey_core::sorted::IndirectSort;
 use drey_core::{Error, RequestId};
 
 use super::{Process, SUBMIT_TIMEOUT_MS, SUBMITTED};
@@ -65,7 +66,7 @@ impl Process {
             let request = Request { deadline_ms, operation: operation.clone() };
             shared.trace.hash_only(&(self.node, number, part, &request));
             shared.coverage.request(&request);
-            if let Err(error) = self.shards[number].inbox.request(part, request) {
+            if let Err(error) = self.shards[number].inbox.add_request(part, request) {
                 return self.answer(id, Err(error), shared);
             }
             asked.parts.push(part);

@@ -7,9 +7,11 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use drey_core::internal::{Pause, ReadOp, StorageDone, StorageJob, StorageRequest, StorageSchedule};
+use drey_core::operation::ReadOp;
 use drey_core::recovery::lost_store::Positions;
-use drey_core::storage_jobs::StorageWorker;
+use drey_core::scheduler::storage::{StorageRequest, StorageSchedule};
+use drey_core::storage_jobs::long_jobs::Pause;
+use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
 use drey_core::{GroupId, Ticket};
 
 use super::effects::job_ms;

@@ -6,11 +6,12 @@ use std::mem;
 use bytes::{Buf, Bytes};
 use drey_core::executor::overlay::Unread;
 use drey_core::executor::{FinishedRound, Interpreter, Outcome, Overlay, Round, Task};
-use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::{Key, KeyRange};
+use drey_core::operation::ReadOp;
 use drey_core::operation::{BatchOp, Command, Operation, Owner, ReadMode, Reply, Request, Write, WriteId};
-use drey_core::{Error, GroupId, RequestId, Term, internal};
+use drey_core::sorted::{SortedMap, SortedSet};
+use drey_core::{Error, GroupId, RequestId, Term};
 
 use super::Process;
 use super::read_batches::Call;
@@ -105,26 +106,26 @@ impl Tasks {
     pub(super) fn query(
         &mut self,
         run: impl FnOnce(&mut Tasks) -> Option<Result<Bytes, Error>>,
-    ) -> Option<Result<internal::Reply, Error>> {
+    ) -> Option<Result<Reply, Error>> {
         self.term = None;
         let reply = run(self);
         self.committed_lists.clear();
-        Some(reply?.map(internal::Reply::Task))
+        Some(reply?.map(Reply::Task))
     }
 
     fn add(&mut self, mut program: Bytes, view: &mut Overlay) -> Result<Bytes, Unread> {
         let (request, by) = (program.get_u64(), program.get_u64());
         let key = Key::new(program.clone()).expect("it was a key");
         let list = Key::new([b"tasks-of-", &program[..]].concat()).expect("it is short");
-        let latest = view.get(&list)?.map(|entry| entry.value.clone()).unwrap_or_default();
+        let latest = view.entry(&list)?.map(|entry| entry.value.clone()).unwrap_or_default();
         self.committed_lists.entry(key.clone()).or_insert_with(|| latest.clone());
         if latest.as_chunks().0.contains(&request.to_be_bytes()) {
             return Ok(FOUND_ITSELF);
         }
         // Only a fence protects what a scan has read.
         let entry = match self.term.is_some() && request.is_multiple_of(3) {
-            true => view.scan(&KeyRange::prefix(program).expect("it is a key"), 1, false)?.pop(),
-            false => view.get(&key)?.cloned(),
+            true => view.entries(&KeyRange::prefix(program).expect("it is a key"), 1, false)?.pop(),
+            false => view.entry(&key)?.cloned(),
         };
         let found = entry.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse().ok()).unwrap_or(0);
         let sums = self.found.entry(request).or_default();
@@ -212,15 +213,15 @@ impl Process {
         {
             waiting = Some((id, WaitingWrite { key: key.clone(), group, term: status.term, lists: SortedSet::new() }));
         }
-        let mut request = internal::Request::from(request);
+        let mut request = Request::from(request);
         // The watchers of a real node use this read, which has no released form. No reply is too large for these.
-        if let internal::Operation::Read(_, _, op) = &mut request.operation
-            && let internal::ReadOp::Changes { read, is_bounded, .. } = op
+        if let Operation::Read(_, _, op) = &mut request.operation
+            && let ReadOp::Changes { read, is_bounded, .. } = op
             && read.bytes_max == REPLY_BYTES_MAX
         {
             *is_bounded = true;
         }
-        if let internal::Operation::Read(group, ReadMode::Linearizable, read) = request.operation {
+        if let Operation::Read(group, ReadMode::Linearizable, read) = request.operation {
             return self.accept_in_batch(id, request.deadline_ms, Call::Read(group, read), now_ms);
         }
         running.inbox.add_request(id, request).inspect(|()| self.tasks.waiting_writes.extend(waiting))
@@ -278,7 +279,7 @@ impl Process {
         self.tasks.waiting_writes.remove(&id);
         self.tasks.calls.remove(&id);
         let Some(group) = self.tasks.repeated.remove(&id) else { return };
-        if *answer == Ok(Reply::of_task(FOUND_ITSELF)) {
+        if *answer == Ok(Reply::Task(FOUND_ITSELF)) {
             shared.record_violation(Violation::new(counters::TWICE, format!("node {} has repeated {id}", self.node)));
         }
         let is_excused = self.disk_failed || self.tasks.sessions_expire;

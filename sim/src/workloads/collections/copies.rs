@@ -3,7 +3,7 @@
 
 use drey_core::collection::{Element, Kind, Part};
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{ExtendedRead, ExtendedWrite, Operation, ReadMode, Reply, Write};
+use drey_core::operation::{Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 
 use super::write_to;
@@ -94,12 +94,13 @@ impl Copies {
                 Write::CreateBucket { default_ttl_ms: None, max_bytes: None, if_not_exists: true, created_ms: 1 }
             }
             Step::Load(first, end) => {
-                let load = ExtendedWrite::Load { parts: self.parts[first..end].to_vec(), is_restore: self.is_restore };
-                load.into_write().expect("exported parts can be loaded")
+                let load = Write::Load { parts: self.parts[first..end].to_vec().into(), is_restore: self.is_restore };
+                load.checked().expect("exported parts can be loaded")
             }
             Step::Read(position) => {
-                let read = ExtendedRead::Elements { range: KeyRange::of_key(key.as_bytes().clone()), position };
-                let first = || Request::any(Operation::Read(group, ReadMode::Linearizable, read.of(bucket())));
+                let read =
+                    ReadOp::Elements { bucket: bucket(), range: KeyRange::of_key(key.as_bytes().clone()), position };
+                let first = || Request::any(Operation::Read(group, ReadMode::Linearizable, read));
                 return Some(self.pages.next(group).unwrap_or_else(first));
             }
             Step::Remove => match self.rng.below(4) {

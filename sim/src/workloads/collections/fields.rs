@@ -2,9 +2,8 @@
 
 use bytes::Bytes;
 use drey_core::collection::Kind;
-use drey_core::collection::internal::FieldExpiry;
-use drey_core::executor::Overlay;
-use drey_core::executor::internal::TaskView;
+use drey_core::collection::field_expiry::FieldExpiry;
+use drey_core::executor::{Overlay, TaskView};
 
 use super::pair::same;
 use crate::workloads::programs::{Program, Stop, key};

@@ -3,12 +3,10 @@
 
 use bytes::Bytes;
 use drey_core::collection::{Kind, Part};
-use drey_core::executor::Overlay;
-use drey_core::executor::internal::TaskView;
-use drey_core::internal;
-use drey_core::internal::replication::{ImportInfo, ReplicationStep, Token, staged_name};
+use drey_core::executor::{Overlay, TaskView};
 use drey_core::name::BucketName;
-use drey_core::operation::{BatchOp, ExtendedRead, Operation, ReadMode, ReadOp, Reply, Write};
+use drey_core::operation::replication::{ImportInfo, ReplicationStep, Token, staged_name};
+use drey_core::operation::{BatchOp, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
 
 use super::write_to;
@@ -115,8 +113,8 @@ impl Imports {
                     Write::CreateBucket { default_ttl_ms: None, max_bytes: None, if_not_exists: true, created_ms: 1 };
                 return write_to(bucket, create);
             }
-            Action::FindClaim | Action::FindOffset => return read(ExtendedRead::Imports.of(bucket)),
-            Action::Compare => return read(ReadOp::Get { bucket, key: key("counter") }),
+            Action::FindClaim | Action::FindOffset => return read(ReadOp::Imports { bucket }),
+            Action::Compare => return read(ReadOp::get(bucket, key("counter"))),
             Action::WriteAsOther => return write_to(bucket, Write::Batch { ops: put(0) }),
             Action::Drop => return write_to(bucket, Write::DropBucket { created_version: None }),
             Action::Increment => {
@@ -143,7 +141,7 @@ impl Imports {
             Action::Swap => ReplicationStep::Swap { progress: text(self.offset + GAP) },
             Action::End => ReplicationStep::End,
         };
-        write_to(bucket, internal::Write::Replicate { token, step }.into())
+        write_to(bucket, Write::Replicate { token, step }.into())
     }
 
     /// Takes the reply to the present action. Returns the action that must follow it, if there is one.

@@ -14,10 +14,10 @@ pub(crate) mod tasks;
 
 use drey_core::Error;
 use drey_core::collection::Part;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::operation::{BatchOp, Command, Entry, ExtendedRead, Operation, ReadMode, Reply, Write};
+use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
+use drey_core::sorted::SortedMap;
 
 use super::pages::{Paged, Pages};
 use super::programs::{Program, Verb, difference, key, within_plan};
@@ -127,10 +127,10 @@ impl Collections {
             return self.copies.next();
         }
         self.pages.next(group).or_else(|| {
-            let all = ExtendedRead::Elements { range: KeyRange::default(), position: 0 };
-            let read = if self.rng.chance(500) { all } else { ExtendedRead::Export };
+            let all = ReadOp::Elements { bucket: bucket(), range: KeyRange::default(), position: 0 };
+            let read = if self.rng.chance(500) { all } else { ReadOp::Export { bucket: bucket() } };
             let mode = *self.rng.pick(&[ReadMode::Local, ReadMode::Linearizable]);
-            self.rng.chance(20).then(|| Request::any(Operation::Read(group, mode, read.of(bucket()))))
+            self.rng.chance(20).then(|| Request::any(Operation::Read(group, mode, read)))
         })
     }
 }
@@ -204,9 +204,7 @@ impl Workload for Collections {
         }
         match within_plan(answer) {
             Answer::Reply(Reply::Created { .. }) => self.has_bucket = true,
-            Answer::Reply(
-                Reply::Entry(Some(_)) | Reply::Batch { .. } | Reply::DeleteRange { .. } | Reply::Dropped { .. },
-            )
+            Answer::Reply(Reply::Task(_) | Reply::Batch { .. } | Reply::DeleteRange { .. } | Reply::Dropped { .. })
             | Answer::Refused
             | Answer::Unknown => {}
             Answer::Error(Error::InvalidArgument(why)) if why.starts_with("the element has") => {}

@@ -4,9 +4,8 @@
 //! must find it there.
 
 use bytes::Bytes;
-use drey_core::collection::internal::{Answer, Operation, ProgramBuilder, Returned, Verb};
-use drey_core::executor::internal::run_operations;
-use drey_core::executor::{Outcome, Overlay, Task};
+use drey_core::collection::operation::{Answer, Operation, ProgramBuilder, Returned, Verb};
+use drey_core::executor::{Outcome, Overlay, Task, run_operations};
 
 use crate::checkers::waiters::{Blocked, Queue};
 use crate::workloads::programs::{Stop, key};

@@ -3,10 +3,10 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use drey_core::collection::internal::LeanReads;
+use drey_core::collection::lean_reads::LeanReads;
 use drey_core::collection::stream::Id;
 use drey_core::collection::{Cell, Kind};
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 
 use super::pair::{NAMES, OFFSETS, Pair, id, same};
 use crate::checkers::collections::{Item, PARTIES, SCORES, party, string};

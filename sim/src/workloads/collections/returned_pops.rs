@@ -4,11 +4,10 @@
 
 use bytes::{Buf, Bytes};
 use drey_core::collection::Kind;
-use drey_core::executor::Overlay;
-use drey_core::executor::internal::{TaskPosition, TaskView};
-use drey_core::internal::sorted::SortedSet;
+use drey_core::executor::{Overlay, TaskPosition, TaskView};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{BatchOp, Condition, Reply, Write};
+use drey_core::sorted::SortedSet;
 use drey_core::{LogIndex, Version};
 
 use super::write_to;
@@ -48,7 +47,7 @@ impl Interpreter {
     /// May delete the list. Then pushes one or two elements, and pops one. Replies with the description of that pop.
     pub(crate) fn pop(&mut self, number: u64, view: &mut Overlay) -> Result<Bytes, Stop> {
         // The marker keeps the bucket from being empty after a pop, because its emptying would then leave no trace.
-        if view.get(&key(MARKER))?.is_none() {
+        if view.entry(&key(MARKER))?.is_none() {
             view.put(&key(MARKER), Bytes::new(), None);
             return Ok(Bytes::new());
         }
@@ -104,7 +103,7 @@ impl Interpreter {
 }
 
 fn count(view: &mut Overlay, counter: &'static [u8]) -> Result<u64, Stop> {
-    Ok(view.get(&key(counter))?.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse().ok()).unwrap_or(0))
+    Ok(view.entry(&key(counter))?.and_then(|entry| str::from_utf8(&entry.value).ok()?.parse().ok()).unwrap_or(0))
 }
 
 fn push(view: &mut Overlay) -> Result<(), Stop> {
@@ -172,7 +171,7 @@ impl Workload for ReturnedPops {
         }
         match within_plan(answer) {
             Answer::Reply(Reply::Created { .. }) => self.has_bucket = true,
-            Answer::Reply(Reply::Entry(Some(pop))) if pop.value.len() == POP_BYTES => self.pops.push(pop.value.clone()),
+            Answer::Reply(Reply::Task(pop)) if pop.len() == POP_BYTES => self.pops.push(pop.clone()),
             Answer::Reply(_) | Answer::Refused | Answer::Unknown => {}
             Answer::Error(_) => return Err(unexpected_reply("a request about pops", answer)),
         }

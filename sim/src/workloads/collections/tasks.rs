@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use drey_core::collection::{Failure, Kind};
-use drey_core::executor::Overlay;
-use drey_core::executor::internal::TaskView;
+use drey_core::executor::{Overlay, TaskView};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::Entry;
 
@@ -51,7 +50,7 @@ struct Found {
 impl Found {
     /// Reads a key, and compares it with its model.
     fn at(view: &mut Overlay, key: Key) -> Result<Found, Stop> {
-        let (entry, noted) = (view.get(&key)?.cloned(), view.get(&model_key(&key))?.cloned());
+        let (entry, noted) = (view.entry(&key)?.cloned(), view.entry(&model_key(&key))?.cloned());
         let mut model = noted.as_ref().map(|noted| Model::decode(&noted.value)).unwrap_or_default();
         let ttl_ms = entry.as_ref().and_then(|entry| entry.ttl_ms);
         if model.expires_alone && entry.is_none() {
@@ -112,7 +111,7 @@ impl Interpreter {
     }
 
     pub(crate) fn run(&self, Program { verb, number }: Program, view: &mut Overlay) -> Result<Bytes, Stop> {
-        same("a write of a refused transaction", view.get(&key(REFUSED_KEY))?, None)?;
+        same("a write of a refused transaction", view.entry(&key(REFUSED_KEY))?, None)?;
         let rng = &mut Rng::new(number);
         match verb {
             Verb::Refuse => self.refuse(view, rng)?,
@@ -155,14 +154,14 @@ impl Interpreter {
             Command::Replace => {
                 view.replace(&key, string(plain.items[0][0]))?;
                 view.replace(&model, plain.encode())?;
-                let ttl_ms = view.get(&key)?.and_then(|entry| entry.ttl_ms);
+                let ttl_ms = view.entry(&key)?.and_then(|entry| entry.ttl_ms);
                 same("whether a time to live stays", ttl_ms == found.ttl_ms || !found.model.exists(), true)
             }
             Command::Expire => {
                 let ttl_ms = some_ttl_ms(rng);
                 expire(view, &key, ttl_ms)?;
                 let expected = found.model.exists().then_some(ttl_ms);
-                same("a new time to live", view.get(&key)?.map(|entry| entry.ttl_ms), expected)
+                same("a new time to live", view.entry(&key)?.map(|entry| entry.ttl_ms), expected)
             }
             Command::Rename => {
                 let to = random_key(rng);
@@ -246,7 +245,7 @@ fn rename(view: &mut Overlay, Found { key, model, ttl_ms, .. }: Found, to: &Key)
         view.delete(&model_key(&key))?;
         view.put(&model_key(to), Model { expires_alone: ttl_ms.is_some(), ..model }.encode(), None);
         view.expire(&model_key(to), None)?;
-        same("the time to live after a rename", view.get(to)?.map(|entry| entry.ttl_ms), Some(ttl_ms))?;
+        same("the time to live after a rename", view.entry(to)?.map(|entry| entry.ttl_ms), Some(ttl_ms))?;
     }
     Ok(())
 }
@@ -254,12 +253,12 @@ fn rename(view: &mut Overlay, Found { key, model, ttl_ms, .. }: Found, to: &Key)
 /// A scan lists the keys that exist. One that is about to expire may differ.
 fn scan_keys(view: &mut Overlay, rng: &mut Rng) -> Result<(), Stop> {
     let (range, limit) = (KeyRange::prefix(PREFIX.into())?, rng.between(1, KEYS) as usize);
-    let [all, first] = [KEYS as usize, limit].map(|limit| view.scan(&range, limit, false));
+    let [all, first] = [KEYS as usize, limit].map(|limit| view.entries(&range, limit, false));
     let (all, first) = (all?, first?);
     same("a limited scan", &first[..], &all[..limit.min(all.len())])?;
     let mut expected = Vec::new();
     for number in 0..KEYS {
-        expected.extend(view.get(&key_of(number))?.cloned());
+        expected.extend(view.entry(&key_of(number))?.cloned());
     }
     let lasting = |entries: Vec<Entry>| {
         let lasting = entries.into_iter().filter(|entry| entry.ttl_ms.is_none());

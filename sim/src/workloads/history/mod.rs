@@ -12,8 +12,7 @@ mod writes;
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{
-    BatchOp, ChangesRead, Command, ExtendedRead, ExtendedReply, Moment, Operation, Page, RangeRead, ReadMode, ReadOp,
-    Reply,
+    BatchOp, ChangesRead, Command, Moment, Operation, Page, RangeRead, ReadMode, ReadOp, Reply,
 };
 use drey_core::placement::group_of;
 use drey_core::{Error, Version};
@@ -167,15 +166,16 @@ impl History {
         }
     }
 
-    fn request(&self, bucket: BucketName, mode: ReadMode, read: ExtendedRead) -> Request {
-        Request::any(Operation::Read(group_of(&bucket, self.groups), mode, read.of(bucket)))
+    fn request(&self, mode: ReadMode, read: ReadOp) -> Request {
+        let bucket = read.bucket().expect("each read of a history names its bucket");
+        Request::any(Operation::Read(group_of(bucket, self.groups), mode, read))
     }
 
     fn scan(&self, bucket: BucketName, mode: ReadMode, read: RangeRead, at: Moment) -> (Asked, Request) {
         let RangeRead { range, limit, reverse, keys_only, .. } = read.clone();
         let op = match at {
             Moment::Now => ReadOp::Scan { bucket: bucket.clone(), range, limit, reverse, keys_only },
-            at => ExtendedRead::ScanAt { range, limit, reverse, keys_only, at }.of(bucket.clone()),
+            at => ReadOp::ScanAt { bucket: bucket.clone(), range, limit, reverse, keys_only, at },
         };
         let request = Request::any(Operation::Read(group_of(&bucket, self.groups), mode, op));
         (Asked::Scan(bucket, read, at), request)
@@ -186,9 +186,9 @@ impl History {
         if let Some(request) = self.restores.next() {
             return Some((Asked::Copy, request));
         }
-        let describe = ExtendedRead::Histories { buckets: vec![bucket(), changing_bucket()] };
         let describe =
-            (Asked::Describe(self.surely_compacted), self.request(bucket(), ReadMode::Linearizable, describe));
+            ReadOp::Histories { bucket: bucket(), buckets: vec![bucket(), changing_bucket()], bytes_max: usize::MAX };
+        let describe = (Asked::Describe(self.surely_compacted), self.request(ReadMode::Linearizable, describe));
         match self.phase {
             Phase::Faults => {}
             Phase::Expiring => {
@@ -207,7 +207,7 @@ impl History {
             Read::GetAt => {
                 return Some((
                     Asked::Get(keys.clone(), at, known),
-                    self.request(bucket, mode, ExtendedRead::GetAt { keys, at }),
+                    self.request(mode, ReadOp::GetAt { bucket, keys, at, bytes_max: usize::MAX }),
                 ));
             }
             Read::GetAtTime if !is_copy => {
@@ -217,21 +217,27 @@ impl History {
                 };
                 return Some((
                     Asked::Get(keys.clone(), at, known),
-                    self.request(bucket, mode, ExtendedRead::GetAt { keys, at }),
+                    self.request(mode, ReadOp::GetAt { bucket, keys, at, bytes_max: usize::MAX }),
                 ));
             }
             Read::Versions => {
                 let before = (is_copy || self.rng.chance(500)).then_some(Version(version + 1));
                 let newest = if before.is_some() { version.min(known) } else { known };
-                let read = ExtendedRead::KeyHistory { key: keys[0].clone(), before, limit: *self.rng.pick(&[0, 2, 5]) };
+                let read = ReadOp::KeyHistory {
+                    bucket,
+                    key: keys[0].clone(),
+                    before,
+                    limit: *self.rng.pick(&[0, 2, 5]),
+                    bytes_max: usize::MAX,
+                };
                 let asked = Asked::Versions(keys[0].as_bytes().clone(), newest, !is_copy && mode != ReadMode::Local);
-                return Some((asked, self.request(bucket, mode, read)));
+                return Some((asked, self.request(mode, read)));
             }
             Read::GetUpTo if !is_copy => {
                 let (group, bytes_max) = (group_of(&bucket, self.groups), self.rng.below(20) as usize);
                 // A replica that lags leaves the second kind to its leader.
                 let mode = if bytes_max % 2 == 0 { ReadMode::Local } else { ReadMode::Linearizable };
-                let read = ReadOp::GetManyUpTo { bucket, keys, bytes_max };
+                let read = ReadOp::GetMany { bucket, keys, bytes_max };
                 return Some((Asked::GetUpTo(bytes_max), Request::any(Operation::Read(group, mode, read))));
             }
             Read::Describe => return Some(describe),
@@ -265,7 +271,7 @@ impl History {
             bytes_max: if is_calm { 1_000_000 } else { *rng.pick(&[1, 100, 1_000_000]) },
         };
         let operation =
-            Operation::Read(group_of(&bucket(), self.groups), ReadMode::Local, ReadOp::Changes(read.into()));
+            Operation::Read(group_of(&bucket(), self.groups), ReadMode::Local, ReadOp::changes(read.into()));
         Some(Request { operation, host: watcher.host })
     }
 
@@ -277,15 +283,11 @@ impl History {
         self.past.read(asked_version(at).unwrap_or(page.version.0), read, page.entries, page.more);
     }
 
-    fn take_extended(&mut self, asked: Asked, reply: ExtendedReply, now_ms: u64) -> Result<(), Violation> {
+    fn take_past(&mut self, asked: Asked, reply: Reply, now_ms: u64) -> Result<(), Violation> {
         match (asked, reply) {
-            (Asked::Write(ops, began_ms), ExtendedReply::Transaction { version, .. }) => {
-                self.wrote(ops, began_ms, version)
-            }
-            (Asked::Compact(to), ExtendedReply::Histories(_)) => self.surely_compacted = self.surely_compacted.max(to),
-            (Asked::Get(keys, at, known), ExtendedReply::Entries { version, entries })
-                if keys.len() == entries.len() =>
-            {
+            (Asked::Write(ops, began_ms), Reply::Transaction { version, .. }) => self.wrote(ops, began_ms, version),
+            (Asked::Compact(to), Reply::Histories(_)) => self.surely_compacted = self.surely_compacted.max(to),
+            (Asked::Get(keys, at, known), Reply::EntriesAt { version, entries }) if keys.len() == entries.len() => {
                 let version = asked_version(at).unwrap_or(version.0);
                 for (key, entry) in keys.into_iter().zip(entries) {
                     let read = RangeRead::new(KeyRange::of_key(key.as_bytes().clone()));
@@ -299,14 +301,14 @@ impl History {
                     _ => {}
                 }
             }
-            (Asked::Versions(key, newest, is_current), ExtendedReply::KeyHistory(page)) => {
+            (Asked::Versions(key, newest, is_current), Reply::KeyHistory(page)) => {
                 if is_current {
                     let times = page.versions.iter().filter_map(|listed| Some((listed.version.0, listed.time_ms?)));
                     self.past.timed(&times.collect::<Vec<_>>())?;
                 }
                 self.past.listed(key, newest, page, now_ms)
             }
-            (Asked::Describe(compacted), ExtendedReply::Histories(found)) if matches!(found[..], [Some(_), _]) => {
+            (Asked::Describe(compacted), Reply::Histories(found)) if matches!(found[..], [Some(_), _]) => {
                 let first = found[0].map_or(0, |found| found.first_version.0);
                 ensure(first >= compacted, KEPT, || format!("{found:?} was compacted to {compacted}"))?;
                 if first > self.past.first {
@@ -399,9 +401,15 @@ impl Workload for History {
                 watcher.next = first.0;
                 self.past.lacked(first.0 - 1, context.ms)?;
             }
-            (asked, Answer::Reply(reply)) if let Some(reply) = reply.extended() => {
-                self.take_extended(asked, reply, context.ms)?
-            }
+            (
+                asked,
+                Answer::Reply(
+                    reply @ (Reply::EntriesAt { .. }
+                    | Reply::KeyHistory(_)
+                    | Reply::Histories(_)
+                    | Reply::Transaction { .. }),
+                ),
+            ) => self.take_past(asked, reply.clone(), context.ms)?,
             (asked, _) => self.refused(asked, answer, context.ms)?,
         }
         Ok(())

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drey_core::Version;
 use drey_core::name::{BucketName, KeyRange};
-use drey_core::operation::{BatchOp, ExtendedWrite, Moment, Transaction, TransactionOp, Write};
+use drey_core::operation::{BatchOp, Moment, Transaction, TransactionOp, Write};
 
 use super::{Asked, History, bucket, changing_bucket};
 use crate::workloads::subset::actions;
@@ -25,8 +25,8 @@ actions! {
     }
 }
 
-fn extended(write: ExtendedWrite) -> Write {
-    write.into_write().expect("a valid write")
+fn extended(write: Write) -> Write {
+    write.checked().expect("a valid write")
 }
 
 impl History {
@@ -41,7 +41,7 @@ impl History {
 
     pub(super) fn creation(&self, max_bytes: Option<u64>) -> Write {
         let (default_ttl_ms, keep_ms) = (None, self.keep_ms());
-        extended(ExtendedWrite::CreateBucket { default_ttl_ms, max_bytes, if_not_exists: true, created_ms: 1, keep_ms })
+        extended(Write::CreateWithHistory { default_ttl_ms, max_bytes, if_not_exists: true, created_ms: 1, keep_ms })
     }
 
     /// Returns operations on a few keys, of which some may be the same.
@@ -72,7 +72,7 @@ impl History {
                 let nested =
                     Transaction::new(Vec::new(), ops.iter().cloned().map(TransactionOp::Op).collect(), Vec::new());
                 let outer = Transaction::new(Vec::new(), vec![TransactionOp::Transaction(nested)], Vec::new());
-                return (Asked::Write(ops, now_ms), bucket(), extended(ExtendedWrite::Transaction(outer)));
+                return (Asked::Write(ops, now_ms), bucket(), extended(Write::Transaction(outer)));
             }
             Action::Empty => return (Asked::Delete(KeyRange::default()), bucket(), delete(KeyRange::default(), false)),
             Action::DeleteRange => {
@@ -82,11 +82,7 @@ impl History {
             Action::Compact => {
                 let version = self.past_version(self.latest);
                 self.past.compactions.insert(version);
-                return (
-                    Asked::Compact(version),
-                    bucket(),
-                    extended(ExtendedWrite::Compact { to: Version(version).into() }),
-                );
+                return (Asked::Compact(version), bucket(), extended(Write::Compact { to: Version(version).into() }));
             }
             Action::WriteChanging => {
                 let expire = BatchOp::Expire { key: self.key(), ttl_ms: self.rng.chance(500).then_some(500) };
@@ -100,11 +96,11 @@ impl History {
             Action::DropChanging => (changing_bucket(), Write::DropBucket { created_version: None }),
             Action::SetHistory => {
                 let keep_ms = self.rng.chance(500).then_some(self.keep_ms());
-                (changing_bucket(), extended(ExtendedWrite::SetHistory { keep_ms }))
+                (changing_bucket(), extended(Write::SetHistory { keep_ms }))
             }
             Action::CompactChanging => {
                 let to = *self.rng.pick(&[Moment::Now, Moment::AgoMs(500)]);
-                (changing_bucket(), extended(ExtendedWrite::Compact { to }))
+                (changing_bucket(), extended(Write::Compact { to }))
             }
         };
         (Asked::Unchecked, bucket, write)

@@ -8,10 +8,10 @@
 pub mod object;
 
 use drey_core::GroupId;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Operation, Reply};
 use drey_core::placement::group_of;
+use drey_core::sorted::SortedMap;
 
 use crate::checkers::history::{Call, Found, Guard, ObjectId, Outcome, Slot, Step, ValueId};
 use crate::plan::{Plan, WorkloadPlan};

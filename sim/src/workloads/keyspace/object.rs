@@ -108,8 +108,8 @@ impl Object {
     fn get(&self, slots: &[Slot]) -> ReadOp {
         let (bucket, key) = (self.bucket.clone(), |slot: &Slot| self.keys[*slot].clone());
         match slots {
-            [slot] => ReadOp::Get { bucket, key: key(slot) },
-            _ => ReadOp::GetMany { bucket, keys: slots.iter().map(key).collect() },
+            [slot] => ReadOp::get(bucket, key(slot)),
+            _ => ReadOp::get_many(bucket, slots.iter().map(key).collect()),
         }
     }
 

@@ -7,10 +7,11 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::locks::{Action, Behavior, Guard, GuardedOp, LockSession, Locking};
 use drey_core::name::{BucketName, Key};
+use drey_core::operation::Write;
+use drey_core::operation::keyspace::locks::{Action, Behavior, Guard, GuardedOp, LockSession, Locking};
 use drey_core::operation::keyspace::{KeyspaceWrite, Outcome, Refusal};
-use drey_core::operation::{ExtendedReply, Transaction, TransactionOp};
+use drey_core::operation::{Reply, Transaction, TransactionOp};
 
 use crate::checkers::Violation;
 use crate::plan::Plan;
@@ -118,7 +119,7 @@ impl Workload for LockSessions {
         };
         Some(write_to(
             BucketName::new("lock-sessions").expect("a good name"),
-            write.into_write().expect("a valid write"),
+            Write::Keyspace(write).checked().expect("a valid write"),
         ))
     }
 
@@ -132,13 +133,13 @@ impl Workload for LockSessions {
         let Contender { stage, session, keys } = self.contenders[client];
         let answer = within_plan(answer);
         let reply = match answer {
-            Answer::Reply(reply) => reply.extended(),
+            Answer::Reply(reply) => Some(reply.clone()),
             Answer::Refused | Answer::Unknown if matches!(stage, Stage::Create | Stage::Renew(_)) => return Ok(()),
             Answer::Refused | Answer::Unknown => None,
             Answer::Error(error) if Refusal::of(error).is_some() => None,
             _ => return Err(unexpected_reply(stage, answer)),
         };
-        let Some(ExtendedReply::Keyspace { header, outcome, .. }) = reply else {
+        let Some(Reply::Keyspace { header, outcome, .. }) = reply else {
             self.contenders[client].stage = Stage::Grant;
             return Ok(());
         };

@@ -10,10 +10,11 @@ mod transactions;
 
 use bytes::Bytes;
 use drey_core::name::{BucketName, KeyRange};
+use drey_core::operation::ReadOp;
 use drey_core::operation::keyspace::{
     Events, EventsEnd, EventsRead, FIRST_VERSION, Found, KeyspaceRead, KeyspaceWrite, Outcome, Query, Refusal,
 };
-use drey_core::operation::{Command, ExtendedReply, Operation, ReadMode, Reply, Transaction, TransactionOp, Write};
+use drey_core::operation::{Command, Operation, ReadMode, Reply, Transaction, TransactionOp, Write};
 use drey_core::placement::group_of;
 use drey_core::{Error, Version};
 
@@ -158,7 +159,7 @@ impl Leases {
     }
 
     fn read(&self, bucket: BucketName, mode: ReadMode, read: KeyspaceRead) -> Request {
-        Request::any(Operation::Read(group_of(&bucket, self.groups), mode, read.of(bucket)))
+        Request::any(Operation::Read(group_of(&bucket, self.groups), mode, ReadOp::of_keyspace(bucket, read)))
     }
 
     fn ask_query(&self, bucket: BucketName, query: Query, known: Version) -> (Asked, Request) {
@@ -195,7 +196,8 @@ impl Leases {
             Action::Import if client == COPIER => {
                 let first = self.past_version().min(Version(self.seen.first_unknown().0 - 1));
                 let (steps, last) = self.seen.import_steps(first, &mut self.rng);
-                let write = |step| KeyspaceWrite::Import { source: 7, step }.into_write().expect("a valid step");
+                let write =
+                    |step| Write::Keyspace(KeyspaceWrite::Import { source: 7, step }).checked().expect("a valid step");
                 self.restores.import(steps.into_iter().map(write).collect(), last);
                 self.copied_from = first;
                 None
@@ -347,7 +349,7 @@ impl Leases {
 }
 
 fn write(write: KeyspaceWrite) -> Request {
-    let write = write.into_write().expect("a valid write");
+    let write = Write::Keyspace(write).checked().expect("a valid write");
     Request::any(Operation::Write(Command { bucket: bucket(), id: None, write }))
 }
 
@@ -400,10 +402,11 @@ impl Workload for Leases {
         {
             self.seen.doubtful.remove(place);
         }
-        let extended = if let Answer::Reply(reply) = answer { reply.extended() } else { None };
-        match (asked, answer, extended) {
+        let of_keyspace =
+            if let Answer::Reply(reply @ Reply::Keyspace { .. }) = answer { Some(reply.clone()) } else { None };
+        match (asked, answer, of_keyspace) {
             (Asked::Copy, ..) => self.restores.answered(answer, origin),
-            (asked, _, Some(ExtendedReply::Keyspace { header, outcome })) => {
+            (asked, _, Some(Reply::Keyspace { header, outcome })) => {
                 let is_of_copy = matches!(&asked, Asked::Query(querying) if querying.bucket != bucket());
                 if !is_of_copy && !matches!(asked, Asked::Events(..)) {
                     self.latest = self.latest.max(header.version);

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::internal::sorted::IndirectSort;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::keyspace::{Query, SortField};
 use drey_core::operation::{BatchOp, Comparison, Condition, Operand, RangeRead, Relation, Transaction, TransactionOp};
+use drey_core::sorted::IndirectSort;
 
 use super::Leases;
 use crate::workloads::programs::key;

@@ -43,7 +43,7 @@ pub(super) fn worst_entries() -> Vec<Vec<Command>> {
             each_key(|key| Write::Batch { ops: vec![BatchOp::Get { key }] }),
             vec![command(bucket, Write::DeleteRange { range: everything(), return_keys: true, in_steps: true })],
             vec![command(bucket, Write::Txn { compare, success: touches().collect(), failure: Vec::new() })],
-            vec![extended(bucket, ExtendedWrite::Transaction(transaction(touches().map(TransactionOp::Op))))],
+            vec![extended(bucket, Write::Transaction(transaction(touches().map(TransactionOp::Op))))],
         ]);
     }
     let with_id = |id: fn(u64) -> WriteId| {
@@ -51,7 +51,7 @@ pub(super) fn worst_entries() -> Vec<Vec<Command>> {
         (1..).zip(keys()).map(get).collect()
     };
     let set = |key| TransactionOp::Set { key, value: None, lease: Some(0), with_previous: false };
-    let edits = |steps| ExtendedWrite::Edits(Edits { steps, ..Edits::default() });
+    let edits = |steps| Write::Edits(Edits { steps, ..Edits::default() });
     let renames = keys().zip(keys().skip(1)).map(|(from, to)| Step::Rename { from, to });
     let deletion = |(ordinal, key)| ImportedChange {
         key,
@@ -96,7 +96,7 @@ pub(super) fn worst_entries() -> Vec<Vec<Command>> {
         vec![in_keyspace([TransactionOp::Scan(RangeRead::new(few()))])],
         vec![in_keyspace([TransactionOp::Query(Query::new(few()))])],
         vec![remove(), of_keyspace("keyspace", KeyspaceWrite::Compact { to: last })],
-        vec![remove(), extended("keyspace", ExtendedWrite::Compact { to: Moment::Version(last) })],
+        vec![remove(), extended("keyspace", Write::Compact { to: Moment::Version(last) })],
         vec![of_keyspace("keyspace", KeyspaceWrite::Renew { ids: vec![LEASE; KEYS] })],
         vec![of_keyspace(
             "keyspace",
@@ -104,7 +104,7 @@ pub(super) fn worst_entries() -> Vec<Vec<Command>> {
         )],
         vec![
             of_keyspace("keyspace", KeyspaceWrite::Revoke { id: LEASE }),
-            extended("keyspace", ExtendedWrite::SetHistory { keep_ms: None }),
+            extended("keyspace", Write::SetHistory { keep_ms: None }),
         ],
         vec![extended("default", edits(keys().map(|key| Step::Op(BatchOp::Expire { key, ttl_ms: None })).collect()))],
         vec![extended("lists", edits(renames.collect()))],
@@ -115,8 +115,8 @@ pub(super) fn worst_entries() -> Vec<Vec<Command>> {
         // These read no value.
         vec![
             create("new"),
-            extended("new", ExtendedWrite::SetFunctions { former: Version(0), functions: vec![1; VALUE_BYTES].into() }),
-            extended("new", ExtendedWrite::Protect { is_protected: true }),
+            extended("new", Write::SetFunctions { former: Version(0), functions: vec![1; VALUE_BYTES].into() }),
+            extended("new", Write::Protect { is_protected: true }),
             create_with_history("past", None, TTL_MS),
             of_keyspace("etcd", KeyspaceWrite::Create { created_ms: 1 }),
             of_keyspace("etcd", KeyspaceWrite::Grant { id: 0, ttl_ms: TTL_MS }),
@@ -131,15 +131,13 @@ pub(super) fn worst_entries() -> Vec<Vec<Command>> {
 #[test]
 fn the_worst_entries_have_every_kind_of_write() {
     let writes: Vec<Write> = worst_entries().into_iter().flatten().map(|command| command.write).collect();
-    let extended: Vec<ExtendedWrite> = writes.iter().filter_map(Write::extended).map(Result::unwrap).collect();
     let mut of_keyspaces = Vec::new();
     let mut ops = Vec::new();
-    for write in &extended {
-        if let ExtendedWrite::Keyspace(write) = write {
+    for write in &writes {
+        if let Write::Keyspace(write) = write {
             of_keyspaces.push(write.clone());
         }
-        if let ExtendedWrite::Transaction(transaction)
-        | ExtendedWrite::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) = write
+        if let Write::Transaction(transaction) | Write::Keyspace(KeyspaceWrite::Transaction { transaction, .. }) = write
         {
             ops.extend(transaction.success.iter().cloned());
             transaction.visit_ops(&mut |op| ops.push(op.clone()));
@@ -161,13 +159,7 @@ fn the_worst_entries_have_every_kind_of_write() {
             Txn { .. },
             OpenSession,
             System(_),
-        );
-    }
-    {
-        use ExtendedWrite::*;
-        assert_all_kinds!(
-            extended,
-            CreateBucket { .. },
+            CreateWithHistory { .. },
             SetHistory { .. },
             Compact { .. },
             Replay { .. },
@@ -176,7 +168,9 @@ fn the_worst_entries_have_every_kind_of_write() {
             Edits(_),
             Load { .. },
             SetFunctions { .. },
-            Protect { .. },
+            Protect { .. }
+            => except LoggedRound(_) | Replicate { .. } | SetBackup { .. } | ChangeBackup(_) | ChangeRegions(_)
+                | ChangeAccess(_) | SetLimits(_) | Evict { .. }
         );
     }
     {

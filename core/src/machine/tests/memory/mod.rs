@@ -104,12 +104,12 @@ fn import(step: ImportStep) -> Command {
 }
 
 fn replay(part: usize, steps: Vec<history::Step>) -> Command {
-    extended("restored", ExtendedWrite::Replay { part: part as u64, steps: steps.to_bytes(), is_copy: false })
+    extended("restored", Write::Replay { part: part as u64, steps: steps.to_bytes(), is_copy: false })
 }
 
 fn load(key: Key, value: &Bytes) -> Command {
     let parts = vec![Part::new(key, Kind::List, vec![vec![value.clone()]])];
-    extended("lists", ExtendedWrite::Load { parts, is_restore: false })
+    extended("lists", Write::Load { parts: parts.into(), is_restore: false })
 }
 
 /// Returns a replica whose buckets all have large values, and are watched with previous values.
@@ -145,7 +145,7 @@ fn filled() -> Replica {
             lease: Some(LEASE),
             with_previous: false,
         };
-        let entry = Entry { key: key.as_bytes().clone(), value: value.clone(), version: IMPORTED, ttl_ms: None };
+        let entry = Entry::plain(key.as_bytes().clone(), value.clone(), IMPORTED, None);
         let imported = vec![KeyValue::new(entry, IMPORTED, 1, 0)];
         let version = Version(1);
         let restored = history::Step::Key {

@@ -21,7 +21,7 @@ fn between(start: usize, end: usize) -> KeyRange {
 }
 
 fn outcome(reply: Reply) -> Outcome {
-    let Some(ExtendedReply::Keyspace { outcome, .. }) = reply.extended() else { panic!("{reply:?}") };
+    let Reply::Keyspace { outcome, .. } = reply else { panic!("{reply:?}") };
     outcome
 }
 
@@ -33,7 +33,7 @@ impl Replica {
     }
 
     fn change(&mut self, write: KeyspaceWrite) -> Result<Outcome, Error> {
-        self.write(write.into_write()?).map(outcome)
+        self.write(Write::Keyspace(write).checked()?).map(outcome)
     }
 
     fn run_ops(&mut self, ops: Vec<TransactionOp>) -> Result<Outcome, Error> {
@@ -54,7 +54,10 @@ impl Replica {
     fn query(&mut self, query: &Query) -> Result<Found, Error> {
         let (mut found, mut next) = (Found::default(), Some(query.clone()));
         while let Some(page) = next {
-            let Outcome::Found(page) = outcome(self.read(KeyspaceRead::Query(page).of(name("h")))?) else { panic!() };
+            let Outcome::Found(page) = outcome(self.read(ReadOp::of_keyspace(name("h"), KeyspaceRead::Query(page)))?)
+            else {
+                panic!()
+            };
             query.join(&mut found, page);
             next = query.after(&found, Version(self.version()));
         }
@@ -100,12 +103,12 @@ fn other_writes_take_keys_from_their_lease_and_are_events() {
     for kept in ["00000", "00001"] {
         replica.write(set(kept, "plain")).unwrap();
     }
-    assert_eq!(replica.write(extended(ExtendedWrite::SetHistory { keep_ms: None })).unwrap_err().code(), "refused");
+    assert_eq!(replica.write(extended(Write::SetHistory { keep_ms: None })).unwrap_err().code(), "refused");
     replica.wait(999);
     assert_eq!(replica.count(), 3);
     replica.wait(1);
     let read = EventsRead { from: Version(3), bytes_max: usize::MAX, ..EventsRead::default() };
-    let reply = replica.read(KeyspaceRead::StoredEvents(read).of(name("h")));
+    let reply = replica.read(ReadOp::of_keyspace(name("h"), KeyspaceRead::StoredEvents(read)));
     let Outcome::Events(found) = outcome(reply.unwrap()) else { panic!() };
     let removals = found.events.iter().filter(|event| event.is_removal()).map(|event| event.new.entry.key.clone());
     assert_eq!((removals.collect(), found.end), ([0, 1, 2].map(numbered).to_vec(), EventsEnd::Current));
@@ -128,7 +131,9 @@ fn errors_at_version_2(replica: &mut Replica) -> [Option<&'static str>; 4] {
     let mut query = Query::new(KeyRange::default());
     query.read.at = Some(Version(2));
     let read = EventsRead { from: Version(2), bytes_max: usize::MAX, ..EventsRead::default() };
-    let Outcome::Events(found) = outcome(replica.read(KeyspaceRead::StoredEvents(read).of(name("h"))).unwrap()) else {
+    let Outcome::Events(found) =
+        outcome(replica.read(ReadOp::of_keyspace(name("h"), KeyspaceRead::StoredEvents(read))).unwrap())
+    else {
         panic!()
     };
     [
@@ -143,7 +148,9 @@ fn errors_at_version_2(replica: &mut Replica) -> [Option<&'static str>; 4] {
 fn scan_at(replica: &mut Replica, version: u64, ranges: Vec<KeyRange>) -> Result<Vec<(usize, bool)>, &'static str> {
     let scan = |range| TransactionOp::Scan(RangeRead { at: Some(Version(version)), ..RangeRead::new(range) });
     let transaction = Transaction::new(Vec::new(), ranges.into_iter().map(scan).collect(), Vec::new());
-    let reply = replica.read(KeyspaceRead::Transaction(transaction).of(name("h"))).map_err(|error| error.code())?;
+    let reply = replica
+        .read(ReadOp::of_keyspace(name("h"), KeyspaceRead::Transaction(transaction)))
+        .map_err(|error| error.code())?;
     let Outcome::Branch(branch) = outcome(reply) else { panic!("a transaction returns a branch") };
     let summarize = |result| match result {
         TransactionResult::Scan { entries, more } => (entries.len(), more),
@@ -187,8 +194,7 @@ fn the_compaction_of_a_client_only_hides_what_an_operator_keeps() {
 fn the_compactions_of_a_client_keep_a_history_within_its_bound() {
     let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS, format: FORMAT_WITH_BOUNDS };
     let (default_ttl_ms, max_bytes, keep_ms) = (None, Some(10_000), DAY_MS);
-    let create =
-        ExtendedWrite::CreateBucket { default_ttl_ms, max_bytes, if_not_exists: false, created_ms: 1, keep_ms };
+    let create = Write::CreateWithHistory { default_ttl_ms, max_bytes, if_not_exists: false, created_ms: 1, keep_ms };
     replica.write(extended(create)).unwrap();
     for _ in 0..100 {
         replica.write(set("k", vec![0; 1_000])).unwrap();
@@ -204,7 +210,7 @@ fn a_restored_lease_still_ends_its_keys() {
     replica.change(KeyspaceWrite::Grant { id: 7, ttl_ms: 5_000 }).unwrap();
     (0..3).for_each(|number| replica.fill(number..number + 1, 7));
     replica.change(KeyspaceWrite::Compact { to: Version(3) }).unwrap();
-    let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
+    let (exported, _) = replica.pages(ReadOp::Export { bucket: name("h") }).unwrap();
     replica.wait(DAY_MS);
     replica.restore(&exported);
     replica.wait(4_999);
@@ -221,7 +227,7 @@ fn a_restore_leaves_no_record_of_a_lease_that_ended_after_an_emptying() {
     replica.change(KeyspaceWrite::Compact { to: Version(3) }).unwrap();
     replica.write(EMPTY).unwrap();
     replica.change(KeyspaceWrite::Revoke { id: 7 }).unwrap();
-    let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
+    let (exported, _) = replica.pages(ReadOp::Export { bucket: name("h") }).unwrap();
     replica.restore(&exported);
     replica.wait(DAY_MS);
     assert_eq!(replica.worker.audit(GROUP), Ok(None));

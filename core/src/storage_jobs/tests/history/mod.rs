@@ -9,8 +9,7 @@ use super::*;
 use crate::error::Error;
 use crate::name::KeyRange;
 use crate::operation::{
-    BatchOp, Change, ChangeKind, Changes, ChangesRead, Entry, ExtendedRead, ExtendedReply, ExtendedWrite, HistoryInfo,
-    Moment, ReadOp, Reply,
+    BatchOp, Change, ChangeKind, Changes, ChangesRead, Entry, HistoryInfo, Moment, ReadOp, Reply, Write,
 };
 use crate::types::Version;
 
@@ -26,16 +25,16 @@ struct Replica {
     format: u16,
 }
 
-fn extended(write: ExtendedWrite) -> Write {
-    write.into_write().unwrap()
+fn extended(write: Write) -> Write {
+    write.checked().unwrap()
 }
 
 fn keep(keep_ms: u64) -> Write {
-    extended(ExtendedWrite::SetHistory { keep_ms: Some(keep_ms) })
+    extended(Write::SetHistory { keep_ms: Some(keep_ms) })
 }
 
 fn compact(to: impl Into<Moment>) -> Write {
-    extended(ExtendedWrite::Compact { to: to.into() })
+    extended(Write::Compact { to: to.into() })
 }
 
 fn set(at: &str, value: impl Into<Bytes>) -> Write {
@@ -73,7 +72,7 @@ impl Replica {
     fn apply(&mut self, commands: &[Command]) -> Vec<Result<Reply, Error>> {
         let entry = stamped_in(self.format, self.machine().applied().0 + 1, self.clock_ms, commands);
         let entry = Committed { wants_replies: true, ..entry };
-        match self.worker.run(StorageJob::Apply { group: GROUP, entries: vec![entry] }) {
+        match self.worker.perform(StorageJob::Apply { group: GROUP, entries: vec![entry] }) {
             StorageDone::Applied { mut replies, watched, .. } => {
                 replies.remove(0).1.into_iter().chain(watched.into_iter().map(|(_, reply)| Ok(reply))).collect()
             }
@@ -102,19 +101,21 @@ impl Replica {
 
     fn read(&mut self, read: ReadOp) -> Result<Reply, Error> {
         let reads = vec![(Ticket(1), read)];
-        match self.worker.run(StorageJob::Read { group: GROUP, reads, now_ms: self.clock_ms, clock_ms: self.clock_ms })
-        {
+        match self.worker.perform(StorageJob::Read {
+            group: GROUP,
+            reads,
+            now_ms: self.clock_ms,
+            clock_ms: self.clock_ms,
+        }) {
             StorageDone::Read { mut results, .. } => results.remove(0).1,
             other => panic!("{other:?}"),
         }
     }
 
-    fn ask(&mut self, read: ExtendedRead) -> Result<ExtendedReply, Error> {
-        self.read(read.of(name("h"))).map(|reply| reply.extended().unwrap())
-    }
-
     fn info(&mut self) -> HistoryInfo {
-        let Ok(ExtendedReply::Histories(found)) = self.ask(ExtendedRead::Histories { buckets: vec![name("h")] }) else {
+        let Ok(Reply::Histories(found)) =
+            self.read(ReadOp::Histories { bucket: name("h"), buckets: vec![name("h")], bytes_max: usize::MAX })
+        else {
             panic!("no description")
         };
         found[0].unwrap()
@@ -122,8 +123,9 @@ impl Replica {
 
     /// Returns a value as text, `-` for none, or the code of the error.
     fn value_at(&mut self, at: impl Into<Moment>, of: &str) -> String {
-        match self.ask(ExtendedRead::GetAt { keys: vec![key(of)], at: at.into() }) {
-            Ok(ExtendedReply::Entries { entries, .. }) => {
+        match self.read(ReadOp::GetAt { bucket: name("h"), keys: vec![key(of)], at: at.into(), bytes_max: usize::MAX })
+        {
+            Ok(Reply::EntriesAt { entries, .. }) => {
                 entries[0].as_ref().map_or("-".to_owned(), |entry| entry.value.escape_ascii().to_string())
             }
             other => other.unwrap_err().code().to_owned(),
@@ -131,8 +133,8 @@ impl Replica {
     }
 
     /// Returns the entries of all pages, and whether a limit has ended them.
-    fn pages(&mut self, first: ExtendedRead) -> Result<(Vec<Entry>, bool), Error> {
-        let (mut entries, mut read) = (Vec::new(), first.of(name("h")));
+    fn pages(&mut self, first: ReadOp) -> Result<(Vec<Entry>, bool), Error> {
+        let (mut entries, mut read) = (Vec::new(), first);
         loop {
             let Reply::Page(page) = self.read(read)? else { panic!("no page") };
             entries.extend(page.entries);
@@ -145,13 +147,15 @@ impl Replica {
     fn changes(&mut self, mut from: u64) -> Result<Vec<Change>, u64> {
         let mut all = Vec::new();
         loop {
-            let mut reply = self.read(ReadOp::Changes(watch(from).into())).unwrap();
-            while let crate::internal::Reply::ChangesOnDisk(read) = reply.clone().into() {
-                reply = self.read(ExtendedRead::Changes { read: *read }.of(name("h"))).unwrap();
+            let mut reply = self.read(ReadOp::changes(watch(from).into())).unwrap();
+            while let Reply::ChangesOnDisk(read) = reply {
+                reply = self.read(ReadOp::StoredChanges(read)).unwrap();
             }
-            if let Reply::TooLarge { bytes, read: ReadOp::Changes(read) } = reply {
-                let read = ChangesRead { bytes_max: bytes, ..*read };
-                reply = self.read(ExtendedRead::Changes { read }.of(name("h"))).unwrap();
+            if let Reply::TooLarge { bytes, read } = &reply
+                && let ReadOp::Changes { read, .. } = &**read
+            {
+                let read = ChangesRead { bytes_max: *bytes, ..(**read).clone() };
+                reply = self.read(ReadOp::StoredChanges(Box::new(read))).unwrap();
             }
             match reply {
                 Reply::Changes(Changes { changes, .. }) if changes.is_empty() => return Ok(all),
@@ -167,7 +171,7 @@ impl Replica {
         self.write(Write::SkipVersions { last: Version(1 << 50) }).unwrap();
         let mut created = self.write_to("new", create("new").write);
         for (part, steps) in (0..).zip(exported.iter().filter_map(Entry::history_part)) {
-            let write = extended(ExtendedWrite::Replay { part, steps: steps.clone(), is_copy: false });
+            let write = extended(Write::Replay { part, steps: steps.clone(), is_copy: false });
             created = self.write_to("new", write.clone());
             assert_eq!(self.write_to("new", write), created);
         }

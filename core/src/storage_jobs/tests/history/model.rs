@@ -50,12 +50,17 @@ impl Expected {
             let more = entries.len() > limit as usize;
             entries.truncate(limit as usize);
             assert!(
-                replica.pages(ExtendedRead::ScanAt { range, limit, reverse, keys_only: false, at })
+                replica.pages(ReadOp::ScanAt { bucket: name("h"), range, limit, reverse, keys_only: false, at })
                     == Ok((entries, more))
             );
             let entries = KEYS.map(|key| state.iter().find(|entry| entry.key == key).cloned()).into();
-            let found = replica.ask(ExtendedRead::GetAt { keys: KEYS.map(|key| Key::new(key).unwrap()).into(), at });
-            assert!(found == Ok(ExtendedReply::Entries { version: Version(version), entries }));
+            let found = replica.read(ReadOp::GetAt {
+                bucket: name("h"),
+                keys: KEYS.map(|key| Key::new(key).unwrap()).into(),
+                at,
+                bytes_max: usize::MAX,
+            });
+            assert!(found == Ok(Reply::EntriesAt { version: Version(version), entries }));
         }
         assert!(replica.changes(first).unwrap().iter().eq(self.changes.iter().filter(|it| it.version.0 >= first)));
         assert_eq!(replica.value_at(Version(first - 1), "a"), "compacted");
@@ -65,8 +70,14 @@ impl Expected {
     fn check_versions(&self, replica: &mut Replica, key: &'static [u8], first: u64) {
         let (mut listed, mut before) = (BTreeMap::new(), None);
         loop {
-            let read = ExtendedRead::KeyHistory { key: Key::new(key).unwrap(), before, limit: 3 };
-            let Ok(ExtendedReply::KeyHistory(page)) = replica.ask(read) else { panic!("no versions") };
+            let read = ReadOp::KeyHistory {
+                bucket: name("h"),
+                key: Key::new(key).unwrap(),
+                before,
+                limit: 3,
+                bytes_max: usize::MAX,
+            };
+            let Ok(Reply::KeyHistory(page)) = replica.read(read) else { panic!("no versions") };
             before = page.versions.last().map(|last| last.version);
             listed.extend(page.versions.into_iter().map(|it| (it.version.0, it.kind)));
             if !page.more {
@@ -103,7 +114,7 @@ proptest! {
             let mut replies = Vec::new();
             for command in &commands {
                 replies.push(plain.write(command.write.clone()));
-                states.insert(plain.version(), plain.pages(ExtendedRead::Export).unwrap().0);
+                states.insert(plain.version(), plain.pages(ReadOp::Export { bucket: name("h") }).unwrap().0);
             }
             // Other buckets take none of its versions.
             commands.push(put("default", "k", "v"));
@@ -119,7 +130,7 @@ proptest! {
         transfer(&mut replica.worker, &mut copy.worker, 1_000);
         assert_eq!(copy.worker.hash(), replica.worker.hash());
         expected.check(&mut copy, first);
-        copy.restore(&replica.pages(ExtendedRead::Export).unwrap().0);
+        copy.restore(&replica.pages(ReadOp::Export { bucket: name("h") }).unwrap().0);
         copy.wait(0);
         expected.check(&mut copy, first);
 

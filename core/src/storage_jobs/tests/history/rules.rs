@@ -28,7 +28,7 @@ fn a_time_finds_the_state_of_that_time_while_it_is_kept() {
     assert_eq!(replica.value_at(Moment::AgoMs(60_000), "k"), "b");
     assert_eq!([3, 4, 5, 6].map(|at| replica.value_at(Version(at), "k")), ["compacted", "b", "c", "future_version"]);
     assert_eq!(replica.changes(4), Err(5));
-    replica.write(extended(ExtendedWrite::SetHistory { keep_ms: None })).unwrap();
+    replica.write(extended(Write::SetHistory { keep_ms: None })).unwrap();
     replica.wait(0);
     assert_eq!(replica.value_at(Version(5), "k"), "no_history");
 }
@@ -58,7 +58,7 @@ fn a_key_expires_with_a_version_and_never_comes_back() {
     replica.clock_ms += 10;
     replica.apply(&[]);
     let partly_expired = Version(replica.version());
-    let get = ReadOp::Get { bucket: name("h"), key: key("0999") };
+    let get = ReadOp::get(name("h"), key("0999"));
     assert!(matches!(replica.read(get), Ok(Reply::Entry(Some(_)))));
     replica.wait(0);
     assert_eq!(
@@ -87,8 +87,7 @@ fn a_scan_needs_no_view_and_lasts_as_long_as_its_version() {
 fn the_history_counts_against_the_maximum_size() {
     let mut replica = Replica { worker: worker(MemoryStore::new()), clock_ms: DAY_MS, format: 0 };
     let (default_ttl_ms, max_bytes, keep_ms) = (None, Some(2_500), DAY_MS);
-    let create =
-        ExtendedWrite::CreateBucket { default_ttl_ms, max_bytes, if_not_exists: false, created_ms: 1, keep_ms };
+    let create = Write::CreateWithHistory { default_ttl_ms, max_bytes, if_not_exists: false, created_ms: 1, keep_ms };
     let large = || set("k", vec![0; 1_000]);
     let overwrites = Write::Batch { ops: vec![BatchOp::Expire { key: key("k"), ttl_ms: None }; 6] };
     let are_full =
@@ -131,7 +130,7 @@ fn a_watcher_follows_a_bucket_into_its_history_and_learns_of_its_end() {
         replica.write(write).unwrap();
     }
     assert!(replica.changes(1).unwrap().iter().map(|change| change.version.0).eq([2, 4]));
-    replica.read(ReadOp::Changes(ChangesRead { waits: true, ..watch(5) }.into())).unwrap();
+    replica.read(ReadOp::changes(ChangesRead { waits: true, ..watch(5) }.into())).unwrap();
     assert_eq!(replica.apply(&[put("default", "k", "v"), put("default", "k", "v")]).len(), 2, "it still waits");
     let woken = replica.apply(&[put("h", "c", "3"), drop_bucket("h")]).pop();
     assert_eq!(woken, Some(Ok(Reply::ChangesForgotten { first: Version(6) })));
@@ -142,7 +141,7 @@ fn a_watcher_follows_a_bucket_into_its_history_and_learns_of_its_end() {
 fn versions_that_lost_writes_may_have_had_are_never_served() {
     let mut replica = Replica::keeping(DAY_MS);
     replica.write(set("k", "kept")).unwrap();
-    let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
+    let (exported, _) = replica.pages(ReadOp::Export { bucket: name("h") }).unwrap();
     let (mut store, mut machine) = (replica.worker.store().clone(), replica.machine().clone());
     store.write(machine.continue_alone(NodeId(1), 1, false).unwrap()).unwrap();
     let survivor = Replica { worker: worker(store), clock_ms: DAY_MS, format: 0 };
@@ -196,12 +195,12 @@ fn two_puts_in_each_version_make_no_endless_chain() {
 fn a_restore_converts_times_as_the_leader_says() {
     let mut replica = Replica::keeping(DAY_MS);
     replica.write(set("a", "1")).unwrap();
-    let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
+    let (exported, _) = replica.pages(ReadOp::Export { bucket: name("h") }).unwrap();
     let mut other = Replica::plain();
     other.write(Write::SkipVersions { last: Version(1_000) }).unwrap();
     for (part, steps) in (0..).zip(exported.iter().filter_map(Entry::history_part)) {
         let steps = crate::machine::steps_with_walls_ahead(steps, replica.machine().clock().stamp.walls_ahead_ms + 500);
-        other.write(extended(ExtendedWrite::Replay { part, steps, is_copy: false })).unwrap();
+        other.write(extended(Write::Replay { part, steps, is_copy: false })).unwrap();
     }
     assert_eq!(other.info().first_ms, replica.info().first_ms - 500);
 }
@@ -212,7 +211,7 @@ fn no_archive_makes_a_history_unreadable() {
     for write in [set("a", "1"), keep(DAY_MS), set("a", "2"), EMPTY, many_puts(2, Some(5))] {
         replica.write(write).unwrap();
     }
-    let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
+    let (exported, _) = replica.pages(ReadOp::Export { bucket: name("h") }).unwrap();
     let parts: Vec<Vec<u8>> = exported.iter().filter_map(Entry::history_part).map(|part| part.to_vec()).collect();
     let places = parts.iter().enumerate().flat_map(|(part, bytes)| (0..bytes.len()).map(move |at| (part, at)));
     for ((part, at), bits) in places.flat_map(|place| [1, 2, 3, 0xff].map(|bits| (place, bits))) {
@@ -220,9 +219,9 @@ fn no_archive_makes_a_history_unreadable() {
         damaged[part][at] ^= bits;
         replica.write(Write::SkipVersions { last: Version(1_000) }).unwrap();
         for (part, steps) in (0..).zip(damaged) {
-            drop(replica.write(extended(ExtendedWrite::Replay { part, steps: steps.into(), is_copy: false })));
+            drop(replica.write(extended(Write::Replay { part, steps: steps.into(), is_copy: false })));
         }
-        assert!(replica.pages(ExtendedRead::Export).is_ok());
+        assert!(replica.pages(ReadOp::Export { bucket: name("h") }).is_ok());
         transfer(&mut replica.worker, &mut Replica::plain().worker, 10_000);
         replica.wait(2 * DAY_MS);
     }
@@ -232,7 +231,7 @@ fn no_archive_makes_a_history_unreadable() {
 fn a_restored_key_expires_although_its_time_is_unchanged() {
     let mut replica = Replica::keeping(DAY_MS);
     replica.write(many_puts(1, Some(5))).unwrap();
-    let (exported, _) = replica.pages(ExtendedRead::Export).unwrap();
+    let (exported, _) = replica.pages(ReadOp::Export { bucket: name("h") }).unwrap();
     replica.restore(&exported);
     replica.write(many_puts(1, Some(5))).unwrap();
     let version = replica.version();
@@ -244,7 +243,7 @@ fn a_restored_key_expires_although_its_time_is_unchanged() {
 fn a_large_version_is_read_only_for_a_watcher_that_has_room() {
     let mut replica = Replica::keeping(DAY_MS);
     replica.write(set("k", vec![0; 1 << 20])).unwrap();
-    let mut read = |read| replica.read(ExtendedRead::Changes { read }.of(name("h"))).unwrap();
+    let mut read = |read| replica.read(ReadOp::StoredChanges(Box::new(read))).unwrap();
     let Reply::TooLarge { bytes, .. } = read(watch(3)) else { panic!("it was read") };
     assert!(
         matches!(read(ChangesRead { bytes_max: bytes, ..watch(3) }), Reply::Changes(all) if all.changes.len() == 1)

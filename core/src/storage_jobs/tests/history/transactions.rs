@@ -23,11 +23,8 @@ impl Replica {
     }
 
     fn transact(&mut self, compare: Vec<Comparison>, ops: Vec<TransactionOp>) -> Result<Branch, Error> {
-        match self
-            .write(ExtendedWrite::Transaction(Transaction::new(compare, ops, Vec::new())).into_write()?)?
-            .extended()
-        {
-            Some(ExtendedReply::Transaction { branch, .. }) => Ok(branch),
+        match self.write(Write::Transaction(Transaction::new(compare, ops, Vec::new())).checked()?)? {
+            Reply::Transaction { branch, .. } => Ok(branch),
             other => panic!("{other:?}"),
         }
     }

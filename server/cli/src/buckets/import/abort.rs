@@ -4,8 +4,8 @@ use drey_client::internal::replicate;
 use drey_client::proto::replicate_request::Step;
 use drey_client::proto::{BucketImport, ReplicateRequest};
 use drey_client::{Bucket, Error};
-use drey_core::internal::replication::ETCD;
 use drey_core::name::BucketName;
+use drey_core::operation::replication::ETCD;
 use serde_json::json;
 
 use super::{SourceArgs, etcd, failed};

@@ -1,7 +1,8 @@
 //! The details of one node, group, bucket, log line or call.
 
-use drey_client::proto::{Limit, ServedCall, tail_item::Item};
-use drey_core::internal::sorted::IndirectSort;
+use drey_client::proto::tail_item::Item;
+use drey_client::proto::{Limit, ServedCall};
+use drey_core::sorted::IndirectSort;
 use drey_service::text::duration::format as format_duration;
 use drey_service::text::numbers::{format_bytes, format_count};
 use ratatui_core::style::Style;

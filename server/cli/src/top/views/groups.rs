@@ -1,7 +1,7 @@
 //! The table of Raft groups, with their leaders and the members that lag behind.
 
 use drey_client::proto::GroupStatus;
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 use drey_service::text::numbers::format_count;
 
 use crate::live::cluster::Cluster;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
-use drey_core::collection::internal::{LeanReads, scored, steps_for};
-use drey_core::executor::internal::TaskView;
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::collection::lean_reads::{LeanReads, scored, steps_for};
+use drey_core::executor::TaskView;
+use drey_core::sorted::{SortedMap, SortedSet};
 use drey_service::Overlay;
 use drey_service::collections::{Cell, Failure, Kind, Scored, check_count};
 

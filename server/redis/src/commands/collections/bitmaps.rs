@@ -3,8 +3,8 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use drey_core::collection::internal::steps_for;
-use drey_core::executor::internal::TaskView;
+use drey_core::collection::lean_reads::steps_for;
+use drey_core::executor::TaskView;
 use drey_core::limits::BITMAP_BYTES_MAX;
 use drey_service::Overlay;
 

@@ -3,8 +3,8 @@
 use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
-use drey_core::collection::internal::FieldExpiry;
-use drey_core::executor::internal::TaskView;
+use drey_core::collection::field_expiry::FieldExpiry;
+use drey_core::executor::TaskView;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, check_count};
 use rand::rngs::SmallRng;

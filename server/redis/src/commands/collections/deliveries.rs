@@ -1,7 +1,7 @@
 //! Commands on the pending entries of a group: those that were delivered, and not acknowledged.
 
 use bytes::Bytes;
-use drey_core::collection::internal::LeanReads;
+use drey_core::collection::lean_reads::LeanReads;
 use drey_core::limits::ELEMENTS_PER_COMMAND_MAX;
 use drey_service::Overlay;
 use drey_service::collections::stream::{Delivery, Group, Id};

@@ -1,7 +1,7 @@
 //! `DUMP` and `RESTORE`, whose payloads Redis and Valkey understand.
 
 use bytes::Bytes;
-use drey_core::collection::internal::FieldExpiry;
+use drey_core::collection::field_expiry::FieldExpiry;
 use drey_core::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX};
 use drey_core::name::Key;
 use drey_io::runtime;

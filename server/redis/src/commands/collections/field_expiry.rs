@@ -1,7 +1,7 @@
 //! Commands on the times to live of a hash's fields.
 
 use bytes::Bytes;
-use drey_core::collection::internal::FieldExpiry;
+use drey_core::collection::field_expiry::FieldExpiry;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 

@@ -1,7 +1,8 @@
 //! Commands on hashes.
 
 use bytes::Bytes;
-use drey_core::collection::internal::{FieldExpiry, Verb};
+use drey_core::collection::field_expiry::FieldExpiry;
+use drey_core::collection::operation::Verb;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 

@@ -3,7 +3,7 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use drey_core::collection::internal::Verb;
+use drey_core::collection::operation::Verb;
 use drey_core::limits::ELEMENTS_PER_COMMAND_MAX;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, check_count};

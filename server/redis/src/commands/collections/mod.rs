@@ -30,7 +30,7 @@ pub(super) mod text;
 use std::ops::{Deref, DerefMut};
 
 use bytes::Bytes;
-use drey_core::collection::internal::FieldExpiry;
+use drey_core::collection::field_expiry::FieldExpiry;
 use drey_core::executor::ViewPages;
 use drey_core::name::Key;
 use drey_service::Overlay;

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::Bytes;
-use drey_core::collection::internal::{Returned, Verb};
+use drey_core::collection::operation::{Returned, Verb};
 use drey_service::Overlay;
 
 use super::arguments::float;

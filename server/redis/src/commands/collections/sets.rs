@@ -1,7 +1,7 @@
 //! Commands on sets.
 
 use bytes::Bytes;
-use drey_core::collection::internal::Verb;
+use drey_core::collection::operation::Verb;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 

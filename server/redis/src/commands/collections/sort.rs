@@ -3,8 +3,8 @@
 use std::ops::{ControlFlow, Range};
 
 use bytes::Bytes;
-use drey_core::collection::internal::{scored, steps_for};
-use drey_core::executor::internal::TaskView;
+use drey_core::collection::lean_reads::{scored, steps_for};
+use drey_core::executor::TaskView;
 use drey_core::limits::KEY_BYTES_MAX;
 use drey_core::name::Key;
 use drey_service::Overlay;

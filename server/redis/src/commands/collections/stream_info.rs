@@ -1,7 +1,7 @@
 //! `XINFO`.
 
 use bytes::Bytes;
-use drey_core::collection::internal::LeanReads;
+use drey_core::collection::lean_reads::LeanReads;
 use drey_service::Overlay;
 use drey_service::collections::stream::{Consumer, Group, Id};
 

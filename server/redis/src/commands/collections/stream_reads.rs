@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use drey_core::collection::internal::LeanReads;
+use drey_core::collection::lean_reads::LeanReads;
 use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX};
 use drey_service::Overlay;
 use drey_service::collections::stream::{Delivery, Id};

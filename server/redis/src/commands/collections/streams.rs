@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use drey_core::collection::internal::{Fields, LeanReads};
+use drey_core::collection::lean_reads::{Fields, LeanReads};
 use drey_io::runtime;
 use drey_service::Overlay;
 use drey_service::collections::Kind;

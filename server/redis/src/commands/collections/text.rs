@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use drey_core::collection::internal::LeanReads;
+use drey_core::collection::lean_reads::LeanReads;
 use drey_core::executor::ViewPages;
 use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::name::Key;

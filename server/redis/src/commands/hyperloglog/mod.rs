@@ -5,7 +5,7 @@ mod sketch;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use drey_core::executor::internal::TaskView;
+use drey_core::executor::TaskView;
 use drey_service::Overlay;
 
 use super::collections::text::Text;

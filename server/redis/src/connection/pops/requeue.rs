@@ -8,9 +8,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::executor::Task;
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
+use drey_core::sorted::SortedMap;
 use drey_core::{Error, NodeId};
 use drey_io::runtime;
 use drey_service::internal::programs::{Line, Program, Report};

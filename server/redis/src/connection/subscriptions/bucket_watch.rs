@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::name::BucketName;
+use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::{Error, Version};
 use drey_service::Call;
 use drey_service::pattern::CompiledPattern;

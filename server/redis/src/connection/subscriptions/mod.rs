@@ -21,15 +21,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::internal::sorted::{SortedMap, SortedSet};
 use drey_core::limits::{BUCKET_NAME_BYTES_MAX, KEY_BYTES_MAX};
 use drey_core::name::BucketName;
+use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::Permission;
 use drey_io::runtime;
-use drey_service::Backend;
 use drey_service::budgets::Resource;
 use drey_service::pattern::Pattern;
-use drey_service::{Call, TimeSlice};
+use drey_service::{Backend, Call, TimeSlice};
 use futures_lite::future;
 
 use crate::access::channels::may_subscribe;

@@ -1,8 +1,8 @@
 //! `PUBLISH` and `PUBSUB`, for the whole cluster.
 
 use bytes::Bytes;
-use drey_core::internal::small_limits::REPLY_BYTES_MAX;
 use drey_core::name::BucketName;
+use drey_core::small_limits::REPLY_BYTES_MAX;
 use drey_core::system::Permission;
 use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::{Call, TimeSlice};

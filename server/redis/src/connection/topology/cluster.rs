@@ -2,7 +2,7 @@
 //! in order to ask again. They also take writes, so no command is ever redirected.
 
 use bytes::Bytes;
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 use drey_service::Call;
 
 use crate::failover::{self, Mode, host_and_port};

@@ -1,7 +1,7 @@
 //! The options of `CLIENT TRACKING`.
 
 use bytes::Bytes;
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 
 use crate::commands::{integer, is};
 use crate::refusal::{Refusal, repeat};

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::executor::internal::TaskView;
-use drey_core::internal::small_limits::REPLY_BYTES_MAX;
+use drey_core::executor::TaskView;
+use drey_core::small_limits::REPLY_BYTES_MAX;
 use drey_core::system::Permission;
 use drey_service::Overlay;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;

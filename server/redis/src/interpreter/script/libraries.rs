@@ -4,8 +4,8 @@
 //! and it does not matter which node and thread run it.
 
 use bytes::Bytes;
-use drey_core::executor::internal::TaskView;
-use drey_core::internal::sorted::{IndirectSort, SortedSet};
+use drey_core::executor::TaskView;
+use drey_core::sorted::{IndirectSort, SortedSet};
 use drey_core::system::Permission;
 use drey_service::Overlay;
 use prost::Message;

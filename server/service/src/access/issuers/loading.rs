@@ -5,8 +5,8 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use drey_core::internal::access::{Issuer, KeySource};
 use drey_core::printable::printable;
+use drey_core::system::access::{Issuer, KeySource};
 use drey_tls::CertificateFiles;
 use drey_tls::internal::{ForeignTls, OptionNames};
 use reqwest::{Client, Url, redirect};

@@ -19,11 +19,11 @@ use drey_client::proto::{
     SetIssuerRequest,
 };
 use drey_core::Error;
-use drey_core::internal::access::{
-    ClaimRule, Issuer, KeySource, NAME_BYTES_MAX, Privileges, ROLES_MAX, Record, RecordName, User,
-};
 use drey_core::printable::printable;
 use drey_core::system::Identities;
+use drey_core::system::access::{
+    ClaimRule, Issuer, KeySource, NAME_BYTES_MAX, Privileges, ROLES_MAX, Record, RecordName, User,
+};
 use drey_io::runtime;
 use reqwest::Url;
 

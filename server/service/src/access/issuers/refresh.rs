@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
-use drey_core::internal::access::{Issuer, KeySource};
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
+use drey_core::system::access::{Issuer, KeySource};
 use drey_io::internal::{members, state_of};
 use drey_io::{AccessRules, NodeHandle, runtime};
 use serde_json::Value;

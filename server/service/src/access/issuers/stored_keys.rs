@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 
 use drey_core::NodeId;
-use drey_core::internal::sorted::IndirectSort;
+use drey_core::sorted::IndirectSort;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -6,8 +6,8 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use drey_core::internal::access::{CONSUL_BUCKET, ETCD_BUCKET, Home, Issuer, NAME_BYTES_MAX, Residence, User};
 use drey_core::system::TokenHash;
+use drey_core::system::access::{CONSUL_BUCKET, ETCD_BUCKET, Home, Issuer, NAME_BYTES_MAX, Residence, User};
 use drey_io::{AccessRules, runtime};
 use drey_tls::hash_token;
 use jsonwebtoken::errors::ErrorKind;

@@ -4,12 +4,13 @@ use bytes::Bytes;
 use drey_client::proto::{
     FlaggedEntry, PutWithFlagsRequest, PutWithFlagsResponse, ScanFlagsRequest, ScanFlagsResponse,
 };
-use drey_core::internal::locks::{Action, Behavior, Guard, GuardedOp, Locking};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::ReadMode::Linearizable;
-use drey_core::operation::WriteId;
+use drey_core::operation::keyspace::locks::{Action, Behavior, Guard, GuardedOp, Locking};
 use drey_core::operation::keyspace::{Found, Query};
-use drey_core::operation::{BatchOp, Comparison, Condition, KeyValue, Transaction, TransactionOp, TransactionResult};
+use drey_core::operation::{
+    BatchOp, Comparison, Condition, KeyValue, Transaction, TransactionOp, TransactionResult, WriteId,
+};
 use drey_core::{Error, Version};
 use drey_io::calls::requests::{Txn, TxnReply};
 

@@ -6,15 +6,16 @@ mod sessions;
 
 use std::time::Duration;
 
-use drey_core::internal::access::{CONSUL_BUCKET, Privileges};
-use drey_core::internal::{Command, Operation, Write, small_limits};
 use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::keyspace::{Found, Header, KeyspaceWrite, Outcome, Query};
-use drey_core::operation::{Branch, ReadMode, Transaction, TransactionOp, TransactionResult, WriteId};
+use drey_core::operation::{
+    Branch, Command, Operation, ReadMode, Transaction, TransactionOp, TransactionResult, Write, WriteId,
+};
 use drey_core::system::Permission;
+use drey_core::system::access::{CONSUL_BUCKET, Privileges};
 use drey_core::wire::format::{FORMAT_WITH_FORKS, corrections};
-use drey_core::{Error, Version};
+use drey_core::{Error, Version, small_limits};
 use drey_io::calls::requests::{self, LastRemovalReply};
 use drey_io::{ClientId, runtime};
 

@@ -1,8 +1,8 @@
 //! The calls on sessions.
 
 use drey_core::Error;
-use drey_core::internal::locks::LockSession;
 use drey_core::operation::ReadMode;
+use drey_core::operation::keyspace::locks::LockSession;
 use drey_core::operation::keyspace::{KeyspaceWrite, Outcome, Refusal};
 use drey_io::calls::requests::{self, SessionsReply};
 use xxhash_rust::xxh3::xxh3_64;

@@ -7,8 +7,8 @@ use std::iter::repeat_n;
 
 use bytes::Bytes;
 use drey_client::proto::{self, *};
-use drey_core::internal::small_limits::{BATCH_OPS_MAX, VALUE_BYTES_MAX};
 use drey_core::limits::KEY_BYTES_MAX;
+use drey_core::small_limits::{BATCH_OPS_MAX, VALUE_BYTES_MAX};
 use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint};
 

@@ -1,8 +1,8 @@
 //! Reads the users and roles of an etcd. Its API does not reveal the hashes of passwords.
 
 use drey_client::proto::{ImportUserRequest, Role};
-use drey_core::internal::access::{Buckets, KeyGrant, Level};
 use drey_core::name::KeyRange;
+use drey_core::system::access::{Buckets, KeyGrant, Level};
 use drey_etcd_api::{
     EmptyRequest, KeyPermission, NameRequest, PermissionType, RoleRequest, RoleResponse, RolesResponse, UsersResponse,
 };

@@ -1,7 +1,7 @@
 //! What the owner of a Redis must know before the switch, and after it.
 
 use bytes::Bytes;
-use drey_core::internal::access::KeyGrant;
+use drey_core::system::access::KeyGrant;
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString};
 
 use super::databases::Databases;

@@ -2,7 +2,7 @@
 
 use drey_client::Code;
 use drey_client::proto::CreateBucketRequest;
-use drey_core::internal::sorted::SortedSet;
+use drey_core::sorted::SortedSet;
 
 use super::url::USAGE;
 use crate::buckets::import::{SourceArgs, failed};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_client::Credentials;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use redis_protocol::resp2::types::OwnedFrame::{self, BulkString};
 
 use super::url::USAGE;

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -1,7 +1,7 @@
 //! `GEOSEARCH`, `GEORADIUS` and their relatives.
 
 use bytes::Bytes;
-use drey_core::executor::internal::TaskView;
+use drey_core::executor::TaskView;
 use drey_service::Overlay;
 use drey_service::collections::{Kind, check_count};
 

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 use drey_client::proto::replicate_request::Step;
 use drey_client::proto::{BucketImport, ReplicateRequest};
 use drey_client::{Client, Code, Error, Scan};
-use drey_core::internal::sorted::{SortedMap, SortedSet};
+use drey_core::sorted::{SortedMap, SortedSet};
 
 use super::marks::{MARK, Mark};
 use super::progress::Progress;

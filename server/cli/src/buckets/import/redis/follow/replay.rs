@@ -9,7 +9,7 @@ use bytes::Bytes;
 use drey_client::Code;
 use drey_client::proto::ReplicateRequest;
 use drey_client::proto::replicate_request::Step;
-use drey_core::internal::sorted::SortedMap;
+use drey_core::sorted::SortedMap;
 use tokio::time::Instant;
 
 use super::barriers::Barrier;

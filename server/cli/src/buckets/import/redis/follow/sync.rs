@@ -2,7 +2,7 @@
 //! old one, which stays until the new one is complete.
 
 use drey_client::proto::replicate_request::Step;
-use drey_core::internal::sorted::SortedSet;
+use drey_core::sorted::SortedSet;
 
 use super::claims::cannot_import;
 use super::progress::{Position, Progress};

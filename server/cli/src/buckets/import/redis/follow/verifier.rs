@@ -7,10 +7,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_client::proto::{DeleteOp, op::Op};
+use drey_client::proto::DeleteOp;
+use drey_client::proto::op::Op;
 use drey_client::{Bucket, Error, Scan};
-use drey_core::internal::sorted::SortedMap;
 use drey_core::name::Key;
+use drey_core::sorted::SortedMap;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;

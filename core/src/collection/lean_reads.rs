@@ -1,14 +1,10 @@
-//! What drey's own commands need of collections, so that they do no more work than their answers
-//! need. Nothing here is promised to other programs.
+//! Reads of collections that do no more work than the answer of a command needs.
 
 use std::iter;
 use std::ops::{ControlFlow, Range};
 
 use bytes::{Buf, Bytes};
 
-pub use super::field_expiry::FieldExpiry;
-pub use super::operation::{Answer, ITEMS_MAX, Operation, Origin, POPPED_BYTES_MAX, ProgramBuilder, Returned, Verb};
-pub use super::spill::SpillSpace;
 use super::stream::Id;
 use super::{Cell, Collection, ELEMENTS, Pages, Result, Scored, bitmap, sorted_set};
 

@@ -1,8 +1,11 @@
 //! The errors of requests. Each protocol maps them to its own codes.
 
+mod reasons;
+
 use thiserror::Error;
 
-use crate::released::Reason;
+pub(crate) use reasons::LOST_DIRECTORY;
+pub use reasons::{Reason, names_lost_directory};
 
 /// Why a request failed. `Display` is the message for people, [`Error::code`] the name for
 /// programs.
