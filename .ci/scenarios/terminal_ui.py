@@ -250,7 +250,7 @@ def test_event_views(top):
     top.until(lambda lines: all("became" in line for line in lines[5:-1] if line.strip()), "filters the log")
     top.press("g", "enter")
     top.until_title("a line of the log")
-    top.until_text("message", "group", "drey_io")
+    top.until_text("message", "group", "drey_node")
     top.press("escape", "escape")
     top.go("calls", "calls")
     top.until(lambda lines: any(" SET " in line and " ms" in line for line in lines), "shows calls")

@@ -72,7 +72,7 @@ class Threads:
             dump.unlink()
             instructions = sum(map(int, re.findall(r"^totals: (\d+)", text, re.MULTILINE)))
             self.totals[thread] = self.totals.get(thread, 0) + instructions
-            if "drey_io::shard::main_loop::" in text:
+            if "drey_node::shard::main_loop::" in text:
                 self.shards.add(thread)
             elif re.search(r"storage_thread::Storage<S>::(serve|answer)", text):
                 self.storage.add(thread)

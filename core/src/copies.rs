@@ -56,7 +56,6 @@ pub struct CopyStatus {
     /// What happens now.
     pub stage: CopyStage,
     /// Whether it waits because the member receives another snapshot first.
-    #[doc(hidden)]
     pub waits_for_turn: bool,
     /// The part of the snapshot that has arrived. A receiver counts from its start.
     pub snapshot_bytes: u64,

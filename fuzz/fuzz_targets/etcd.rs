@@ -8,7 +8,7 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_io::{Node, runtime};
+use drey_node::{Node, runtime};
 use drey_service::rpc::{Format, Method};
 use drey_service::{Backend, Budgets, Call, Caller, Protocol, Settings, Shards};
 use futures_lite::{AsyncReadExt, StreamExt, future, stream};

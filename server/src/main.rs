@@ -10,7 +10,7 @@ use rustix::process::umask;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    drey_cli::internal::set_commit(env!("DREY_COMMIT"));
+    drey_cli::set_commit(env!("DREY_COMMIT"));
     let cli = match cli::parse(std::env::args_os().collect()) {
         Ok(cli) => cli,
         Err(exit) => return exit.into(),
@@ -36,7 +36,7 @@ fn main() -> ExitCode {
         Command::Cert(command) => cli::cert(&cli.common, command).into(),
         Command::Completions(args) => cli::completions(&cli.common, &args),
         Command::Man(args) => cli::man(&cli.common, &args),
-        Command::Reference(args) => cli::reference(&cli.common, &args),
+        Command::Reference(args) => drey_server::reference::run(&cli.common, &args),
         Command::RunWithParent(args) => cli::run_with_parent(&args),
         Command::Demo(args) => demo::run(&args).into(),
     }

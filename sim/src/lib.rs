@@ -52,9 +52,7 @@ pub mod world;
 
 // The paths of earlier releases.
 #[cfg(feature = "mutations")]
-#[doc(hidden)]
 pub use self::search::mutations;
-#[doc(hidden)]
 pub use self::{
     checkers::{corruptions, divergence, false_replies, history, quiescence as calm},
     clients::{operator, sessions},

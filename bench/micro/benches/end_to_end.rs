@@ -7,7 +7,7 @@ use criterion::{Criterion, criterion_group, criterion_main};
 use drey_core::name::BucketName;
 use drey_core::operation::{Operation, ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
-use drey_io::{Config, Node};
+use drey_node::{Config, Node};
 use futures_lite::future::block_on;
 use support::{key, put};
 

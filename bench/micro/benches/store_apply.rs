@@ -9,7 +9,7 @@ use drey_core::machine::entry::{EntryBuilder, Stamp};
 use drey_core::storage_jobs::{Committed, StorageDone, StorageJob, StorageWorker};
 use drey_core::store::{MemoryStore, Store};
 use drey_core::{INITIAL_LOG_POSITION, LogIndex, Term, Tick, start_shard};
-use drey_io::store::{BtreeOptions, BtreeStore, LsmOptions, LsmStore};
+use drey_node::store::{BtreeOptions, BtreeStore, LsmOptions, LsmStore};
 use support::{BATCH, GROUP, config, put};
 
 fn apply<S: Store>(group: &mut BenchmarkGroup<WallTime>, engine: &str, store: S) {

@@ -52,19 +52,14 @@ pub enum Part {
         parts: Vec<collection::Part>,
     },
     /// The bucket's functions.
-    #[doc(hidden)]
     Functions(Bytes),
     /// The identities of the cluster.
-    #[doc(hidden)]
     Identities(Identities),
     /// The bucket is protected.
-    #[doc(hidden)]
     Protection,
     /// The limits and the policy of the bucket.
-    #[doc(hidden)]
     Limits(LimitsChange),
     /// What the archive lacks of a bucket.
-    #[doc(hidden)]
     Omission(Omission),
 }
 
@@ -130,13 +125,11 @@ impl<R: Read> Reader<R> {
         &self.source
     }
 
-    #[doc(hidden)]
     pub fn input(&mut self) -> &mut R {
         &mut self.input
     }
 
     /// Returns a reader that continues from here. The caller must rewind the input before it uses this one again.
-    #[doc(hidden)]
     pub fn fork(&mut self) -> Reader<&mut R> {
         let Reader { position, checksum, bucket, buckets, has_ended, .. } = *self;
         Reader { input: &mut self.input, source: self.source.clone(), position, checksum, bucket, buckets, has_ended }

@@ -43,7 +43,6 @@ impl Writer {
     }
 
     /// Adds the identities of the cluster, before the first bucket.
-    #[doc(hidden)]
     pub fn identities(&mut self, identities: &Identities) -> Bytes {
         let mut payload = Vec::new();
         identities.encode(&mut payload);
@@ -67,7 +66,6 @@ impl Writer {
 
     /// Adds entries to the bucket. Their remaining time to live is that at `read_ms`. They can be any
     /// page of an export.
-    #[doc(hidden)]
     pub fn page(&mut self, read_ms: u64, entries: &[Entry]) -> Bytes {
         if let Some(part) = entries.first().and_then(Entry::history_part) {
             return self.block(HISTORY, part);
@@ -103,25 +101,21 @@ impl Writer {
     }
 
     /// Adds the functions of the bucket, after its entries.
-    #[doc(hidden)]
     pub fn functions(&mut self, functions: &[u8]) -> Bytes {
         self.block(FUNCTIONS, functions)
     }
 
     /// Adds the limits of a bucket with a policy, after its entries.
-    #[doc(hidden)]
     pub fn limits(&mut self, limits: LimitsChange) -> Bytes {
         self.block(LIMITS, &limits.to_bytes())
     }
 
     /// Marks the bucket as protected, after its entries.
-    #[doc(hidden)]
     pub fn protection(&mut self) -> Bytes {
         self.block(PROTECTION, &[])
     }
 
     /// Begins a bucket, and says what the archive will lack of it. `version` is that of its group.
-    #[doc(hidden)]
     pub fn begin_bucket(&mut self, state: &BucketState, version: Version) -> Bytes {
         let BucketInfo { name, created_ms, default_ttl_ms, max_bytes, .. } = state.info.clone();
         let omission = state.omission().map(|omission| self.omission(&omission)).unwrap_or_default();
@@ -131,13 +125,11 @@ impl Writer {
     }
 
     /// Says what the archive lacks of a bucket.
-    #[doc(hidden)]
     pub fn omission(&mut self, omission: &Omission) -> Bytes {
         self.block(OMISSION, &omission.to_bytes())
     }
 
     /// Ends a bucket with all that it has apart from its keys. Every kind of backup goes through here.
-    #[doc(hidden)]
     pub fn finish_bucket(&mut self, state: &BucketState, functions: Option<&[u8]>) -> Bytes {
         let BucketState {
             info,

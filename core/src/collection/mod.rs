@@ -24,7 +24,6 @@ mod fields;
 pub(crate) mod head;
 #[cfg(feature = "model")]
 pub(crate) mod inspection;
-#[doc(hidden)]
 pub mod lean_reads;
 pub mod operation;
 pub(crate) mod page;

@@ -89,7 +89,6 @@ impl Part {
 
     /// Counts the time since it was read against its times to live. Each keeps at least 1 ms, because earlier
     /// parts may be loaded already: what has expired is completed, and then expires.
-    #[doc(hidden)]
     pub fn age(&mut self, elapsed_ms: u64) {
         let left = |ttl_ms: u64| ttl_ms.saturating_sub(elapsed_ms).max(1);
         self.ttl_ms = self.ttl_ms.map(left);

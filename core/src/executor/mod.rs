@@ -12,7 +12,6 @@
 //!    [`Inbox::round_finished`](crate::Inbox::round_finished);
 //! 4. tells the [woken](FinishedRound::woken) clients, on any node, to send their tasks again.
 
-#[doc(hidden)]
 pub(crate) mod message;
 mod meter;
 mod operations;
@@ -55,17 +54,13 @@ pub struct Task {
     /// Its place among blocked clients, if it may wait for elements.
     pub waiter: Option<Waiter>,
     /// How much longer than usual it may take. Its node waits so much longer before it doubts the leader.
-    #[doc(hidden)]
     pub extra_ms: u64,
     /// How long after its deadline its node still tries to learn the outcome. No attempt begins in that time.
-    #[doc(hidden)]
     pub settle_ms: u64,
     /// Whether the program consists of operations on collections. An interpreter passes it to
-    /// [`internal::run_operations`], unless the leader logs it as it is.
-    #[doc(hidden)]
+    /// [`run_operations`], unless the leader logs it as it is.
     pub has_operations: bool,
     /// The number by which its node can [withdraw](crate::Shard::withdraw_tasks) it, or 0. Other nodes do not get it.
-    #[doc(hidden)]
     pub client: u64,
 }
 

@@ -36,7 +36,6 @@ pub(super) fn check_functions_record(record: Bytes) -> Result<(), DecodeError> {
 
 impl Machine {
     /// Returns whether a bucket has functions.
-    #[doc(hidden)]
     pub fn has_functions(&self, name: &BucketName) -> bool {
         self.buckets.with_functions.contains(name)
     }

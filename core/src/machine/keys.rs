@@ -229,7 +229,6 @@ pub(crate) fn numbered_prefix(key: &[u8]) -> Option<&[u8]> {
 
 /// Returns the prefix of the records that are written in the same pattern as this one: either in the order of their
 /// keys, or at random places. An engine can keep them apart from others.
-#[doc(hidden)]
 pub fn stretch_prefix(key: &[u8]) -> &[u8] {
     let numbered = numbered_prefix(key).map_or(0, <[u8]>::len);
     let is_by_version = is_history(key) && key[numbered..].starts_with(&BY_VERSION);
@@ -237,7 +236,6 @@ pub fn stretch_prefix(key: &[u8]) -> &[u8] {
 }
 
 /// Returns whether a key is that of a history's changes or replaced values. Each is written once, and seldom read.
-#[doc(hidden)]
 #[inline]
 pub fn is_history(key: &[u8]) -> bool {
     matches!(kind_of(key), Some(KIND_CHANGES | KIND_REPLACED))
@@ -253,7 +251,6 @@ pub(super) fn kind_of(key: &[u8]) -> Option<u8> {
 
 /// Returns whether a start may read a key before it knows the format of the cluster. These are the first keys of a
 /// store: the meta records, and the state of the system group.
-#[doc(hidden)]
 pub fn is_read_before_format(key: &[u8]) -> bool {
     matches!(key, [META, ..] | [STATE, 0, ..])
 }

@@ -62,7 +62,6 @@ impl Amount {
 
 impl Error {
     /// Returns the refusal of a write that a protected bucket does not take.
-    #[doc(hidden)]
     pub fn protected(name: &BucketName) -> Error {
         Error::Refused(format!(
             "bucket {:?} is protected, so it cannot be dropped, replaced or emptied: `drey protect --off {name}` lifts \
@@ -74,7 +73,6 @@ impl Error {
 
 impl Machine {
     /// Returns whether a bucket is protected.
-    #[doc(hidden)]
     pub fn is_protected(&self, name: &BucketName) -> bool {
         self.buckets.protected.contains_key(name)
     }

@@ -268,7 +268,6 @@ impl Machine {
     }
 
     /// Returns the last applied entry, as a backup names it.
-    #[doc(hidden)]
     pub fn position(&self) -> Position {
         Position { index: self.meta.applied, term: self.meta.term, time_ms: wall_time_ms(self.meta.stamp) }
     }
@@ -468,7 +467,6 @@ impl Machine {
     }
 
     /// Like [`Machine::state_hash`], but without the voters, which a backup lacks.
-    #[doc(hidden)]
     pub fn hash_for_backups(&self, reader: &dyn Read) -> Result<u64, StoreError> {
         self.hash_with(Bytes::new(), reader)
     }

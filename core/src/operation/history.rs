@@ -58,7 +58,6 @@ pub struct KeyValue {
     pub puts: u64,
     /// The lease that the key belongs to, or 0.
     pub lease: u64,
-    #[doc(hidden)]
     pub attributes: Attributes,
 }
 

@@ -106,7 +106,6 @@ pub enum TransactionOp {
         with_previous: bool,
     },
     /// An operation with a condition of its own. Only in a keyspace.
-    #[doc(hidden)]
     Guarded(GuardedOp),
 }
 
@@ -153,7 +152,6 @@ pub enum TransactionResult {
         previous: Vec<KeyValue>,
     },
     /// The key after a guarded operation, and why that has failed.
-    #[doc(hidden)]
     Guarded { entry: Option<KeyValue>, unmet: Option<Unmet> },
 }
 

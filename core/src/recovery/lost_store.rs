@@ -44,7 +44,6 @@ pub struct Positions {
 
 impl Positions {
     /// Whether they may have changed, and a log may be truncated next.
-    #[doc(hidden)]
     pub fn are_due_after(done: &StorageDone) -> bool {
         matches!(done, StorageDone::Persisted { .. } | StorageDone::SnapshotInstalled { .. })
     }

@@ -83,7 +83,6 @@ impl SoleMember {
     }
 
     /// Like [`SoleMember::recover`]. With `fences`, the recovery is a forced promotion of the survivor's region.
-    #[doc(hidden)]
     pub fn recover_and_fence<S: Store>(
         &self,
         group: GroupId,

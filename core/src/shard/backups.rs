@@ -19,14 +19,12 @@ const ENTRIES_MAX: usize = 16_384;
 impl Shard {
     /// Keeps the entries of each group after the index that `shipped` returns, within
     /// [`catch_up_bytes_max`](crate::config::LogLimits::catch_up_bytes_max). 0 keeps all that the log has.
-    #[doc(hidden)]
     pub fn hold_for_backup(&mut self, shipped: impl Fn(GroupId) -> Option<LogIndex>) {
         self.retention.shipped = self.replicas.keys().filter_map(|&group| Some((group, shipped(group)?))).collect();
     }
 
     /// Returns the groups that this shard leads, with their terms, and the size of the entries that it holds for
     /// their backups.
-    #[doc(hidden)]
     pub fn groups_to_ship(&self) -> Vec<(GroupId, Term, u64)> {
         let led = self.replicas.iter().filter(|(_, replica)| replica.leads_since().is_some());
         let with_backlog = |(group, replica): (&GroupId, &Replica)| {
@@ -37,20 +35,17 @@ impl Shard {
     }
 
     /// See [`Leader::tail`](crate::shipping::Leader::tail). Returns None unless this shard leads the group in `term`.
-    #[doc(hidden)]
     pub fn tail(&self, group: GroupId, term: Term, after: Option<Position>, bytes_max: usize) -> Option<Tail> {
         self.replicas.get(&group).filter(|it| it.leads_since().is_some() && it.raft.term() == term)?;
         self.applied_tail(group, after, bytes_max)
     }
 
     /// As a leader: returns the wall time by the median of the voters' clocks, unless the group has had no write.
-    #[doc(hidden)]
     pub fn agreed_wall_ms(&self, group: GroupId, now: Tick) -> Option<u64> {
         self.replicas.get(&group)?.agreed_wall_ms(now)
     }
 
     /// Like [`Shard::tail`], for any replica. One that lags takes a later position for a divergence.
-    #[doc(hidden)]
     pub fn applied_tail(&self, group: GroupId, after: Option<Position>, bytes_max: usize) -> Option<Tail> {
         let replica = self.replicas.get(&group).filter(|replica| !replica.is_installing())?;
         let (index, time_ms) = (replica.applied_index(), wall_time_ms(replica.applied_stamp()));

@@ -9,25 +9,21 @@ use crate::wire::Notice;
 
 impl Shard {
     /// Declares that the caller performs [`Effects::spool`] and [`Effects::seek_snapshot`].
-    #[doc(hidden)]
     pub fn enable_spool(&mut self) {
         self.transfers.outputs.has_spool = true;
     }
 
     /// Returns whether this shard sends snapshots, and needs a share of the node's rate.
-    #[doc(hidden)]
     pub fn sends_snapshots(&self) -> bool {
         !self.transfers.is_idle()
     }
 
     /// Divides the rate of snapshots by the number of shards that send some.
-    #[doc(hidden)]
     pub fn share_snapshot_rate(&mut self, senders: u32) {
         self.transfers.share_rate(senders);
     }
 
     /// The copies that this shard sends or receives.
-    #[doc(hidden)]
     pub fn copies(&self) -> Vec<CopyStatus> {
         self.replicas.values().flat_map(|replica| replica.copies(self.last_tick_ms)).collect()
     }

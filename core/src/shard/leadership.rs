@@ -43,14 +43,12 @@ impl LeaderBalance {
 impl Shard {
     /// Sets this node's priority as a leader, and whether its disk is slow at the moment. The caller
     /// repeats this at least once a second.
-    #[doc(hidden)]
     pub fn set_leader_preference(&mut self, priority: u8, is_disk_slow: bool) {
         let is_demoted = self.balance.slow_disk.is_demoted(is_disk_slow, self.last_tick_ms);
         self.balance.rank = LeaderRank { is_healthy: !is_demoted, priority, ..self.balance.rank };
     }
 
     /// Takes the number of times that any link of this node, in either direction, has shown a sign of heavy load.
-    #[doc(hidden)]
     pub fn set_signs_of_load(&mut self, count: u64) {
         /// Such a sign excuses late heartbeats for this time.
         const HOLDS_MS: u64 = 5_000;
@@ -60,7 +58,6 @@ impl Shard {
     }
 
     /// Sets whether this node still waits for its vote in a group of any shard.
-    #[doc(hidden)]
     pub fn set_joining(&mut self, is_joining: bool) {
         self.balance.rank.has_joined = !is_joining;
     }

@@ -15,13 +15,11 @@ impl Shard {
     /// Names the version of the members that this node knows to be current, or `None` until its replica
     /// of the system group has caught up. After a crash, a store can have much older members than the
     /// node had before, and with them an older format.
-    #[doc(hidden)]
     pub fn require_member_changes(&mut self, changes: Option<u64>) {
         self.required_member_changes = changes;
     }
 
     /// Returns whether the members that this shard has are not known to be outdated.
-    #[doc(hidden)]
     pub fn has_current_members(&self) -> bool {
         let changes = self.members.as_ref().map_or(0, |members| members.changes());
         self.required_member_changes.is_some_and(|required| changes >= required)

@@ -137,19 +137,16 @@ pub struct Shard {
 impl Shard {
     /// Sets the memory for the entries that are not applied yet. Those of the groups that the shard leads may always
     /// take `led_floor_bytes`.
-    #[doc(hidden)]
     pub fn limit_backlog(&mut self, budget: Budget, led_floor_bytes: usize) {
         self.backlog.set_budget(budget, led_floor_bytes);
     }
 
     /// Lets the entries that slow members and the backup need use memory that the shards share.
-    #[doc(hidden)]
     pub fn share_catch_up_memory(&mut self, budget: Budget) {
         self.retention.budget = budget;
     }
 
     /// Takes one input. Outputs may follow now or at [`Self::end_turn`].
-    #[doc(hidden)]
     pub fn receive(&mut self, now: Tick, input: Input, out: &mut Vec<Output>) {
         if self.failed.is_some() {
             return self.step_failed(input, out);
@@ -187,7 +184,6 @@ impl Shard {
 
     /// Ends a turn: lets time pass, proposes the new writes, and starts what is to be written,
     /// sent, applied and read.
-    #[doc(hidden)]
     pub fn end_turn(&mut self, now: Tick, out: &mut Vec<Output>) {
         if self.failed.is_some() {
             return;

@@ -59,7 +59,6 @@ impl Shard {
     }
 
     /// Judges all replicas. The caller does this several times a second.
-    #[doc(hidden)]
     pub fn judge_replicas(&mut self, now_ms: u64) -> Vec<ReplicaReadiness> {
         let has_current_members = self.has_current_members();
         let reports = self.reports();
@@ -67,7 +66,6 @@ impl Shard {
     }
 
     /// Returns the size of the log entries that the replicas keep in memory.
-    #[doc(hidden)]
     pub fn log_memory_bytes(&self) -> u64 {
         self.replicas.values().map(|replica| replica.raft.bytes_behind(LogIndex(0))).sum()
     }
@@ -78,7 +76,6 @@ impl Shard {
     }
 
     /// Describes all replicas.
-    #[doc(hidden)]
     pub fn reports(&self) -> Vec<ReplicaReport> {
         let will_vote =
             self.members.as_ref().is_none_or(|members| members.will_vote(self.config.node, self.config.voters_max));
@@ -110,7 +107,6 @@ impl Shard {
     }
 
     /// Returns the positions of the configuration changes that its leaders may have proposed, and not yet applied.
-    #[doc(hidden)]
     pub fn proposed_changes(&self) -> impl Iterator<Item = (GroupId, Term, LogIndex)> {
         let of = |(group, replica): (&GroupId, &Replica)| {
             Some((*group, replica.raft.term(), replica.raft.index_of_change()?))

@@ -30,13 +30,11 @@ pub struct Inbox {
 
 impl Inbox {
     /// Adds an input that is no request.
-    #[doc(hidden)]
     pub fn add(&mut self, input: Input) {
         self.inputs.push_back(input);
     }
 
     /// Adds a request, or refuses it if there are too many.
-    #[doc(hidden)]
     pub fn add_request(&mut self, id: RequestId, request: Request) -> Result<(), Error> {
         self.count_request()?;
         self.inputs.push_back(Input::Request(id, request));
@@ -56,7 +54,6 @@ impl Inbox {
     }
 
     /// Adds a peer's notice. Returns it if it is for the program around the shard.
-    #[doc(hidden)]
     pub fn notice(&mut self, from: NodeId, notice: Notice) -> Option<Notice> {
         match notice {
             Notice::Task(message) => self.task_message(from, message),
@@ -72,13 +69,11 @@ impl Inbox {
     }
 
     /// Adds the result of [`Effects::spool`].
-    #[doc(hidden)]
     pub fn spool_done(&mut self, done: SpoolDone) {
         self.of_spool.push(done);
     }
 
     /// Sets the memory of the store's indexes, which the next turn takes.
-    #[doc(hidden)]
     pub fn set_index_memory(&mut self, memory: IndexMemory) {
         self.index_memory = Some(memory);
     }

@@ -16,7 +16,6 @@ pub struct BackgroundRead(Box<dyn FnOnce() -> Result<StorageDone, StoreError> + 
 
 impl BackgroundRead {
     /// Returns the result of the job.
-    #[doc(hidden)]
     pub fn perform(self) -> StorageDone {
         self.try_run().unwrap_or_else(StorageDone::Failed)
     }
@@ -29,7 +28,6 @@ impl BackgroundRead {
 impl<S: Store> StorageWorker<S> {
     /// Begins a job in its turn, if it can end in the background. Any other job is for
     /// [`StorageWorker::perform`].
-    #[doc(hidden)]
     pub fn background_read(&self, job: &StorageJob) -> Option<BackgroundRead> {
         match job {
             _ if self.is_broken => None,
@@ -42,7 +40,6 @@ impl<S: Store> StorageWorker<S> {
     }
 
     /// Performs [`Effects::seek_snapshot`](crate::Effects::seek_snapshot).
-    #[doc(hidden)]
     pub fn seek_snapshot(&self, ticket: Ticket, start: ChunkStart) {
         if let Some(snapshot) = self.snapshots.get(&ticket) {
             snapshot.lock().unwrap_or_else(PoisonError::into_inner).seek(&start);

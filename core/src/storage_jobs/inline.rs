@@ -32,7 +32,6 @@ fn entry_cost_us(entry: &Committed) -> Option<usize> {
 impl<S: Store> StorageWorker<S> {
     /// Does a small job with the same result as [`StorageWorker::perform`], if that needs no disk.
     /// Otherwise, returns the job, and has changed nothing.
-    #[doc(hidden)]
     pub fn perform_inline(&mut self, job: StorageJob) -> Result<StorageDone, StorageJob> {
         match &job {
             _ if self.is_broken => Err(job),

@@ -66,7 +66,6 @@ impl StorageJob {
 impl<S: Store<View: Sync>> StorageWorker<S> {
     /// Like [`StorageWorker::perform`]. Meanwhile, others can take views, and do the jobs of other groups
     /// that the schedule lets overtake it.
-    #[doc(hidden)]
     pub fn perform_long(worker: &Mutex<Self>, job: StorageJob, pause: &mut dyn FnMut(Pause)) -> StorageDone {
         let StorageJob::Apply { group, entries } = job else { return locked(worker).perform(job) };
         Self::apply_long(worker, group, entries, pause).unwrap_or_else(StorageDone::Failed)

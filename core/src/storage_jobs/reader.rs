@@ -81,7 +81,6 @@ impl Reader {
     }
 
     /// Limits the memory that the views of scans keep from being freed. Beyond it, new scans are refused.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_budget_for_views(mut self, budget: Budget) -> Reader {
         self.scans.budget = budget;
@@ -89,14 +88,12 @@ impl Reader {
     }
 
     /// Returns the memory that the views of scans keep from being freed.
-    #[doc(hidden)]
     pub fn pinned_bytes(&self) -> usize {
         self.scans.pinned_bytes(None)
     }
 
     /// Starts the reads of a [`StorageJob::Read`](super::job::StorageJob::Read), of which none may
     /// [need the worker](ReadOp::needs_worker). Never waits for a disk.
-    #[doc(hidden)]
     pub fn begin(
         &mut self,
         view: &StateView,
@@ -131,7 +128,6 @@ impl Reader {
     }
 
     /// Returns the reply to a slow read.
-    #[doc(hidden)]
     pub fn complete(&mut self, read: FinishedRead, now_ms: u64) -> Result<(Ticket, Result<Reply, Error>), StoreError> {
         let answer = match read.outcome? {
             Outcome::Answer(answer) => answer,
@@ -142,14 +138,12 @@ impl Reader {
     }
 
     /// Returns the shard's input for these replies.
-    #[doc(hidden)]
     pub fn report(&self, results: Vec<(Ticket, Result<Reply, Error>)>) -> StorageDone {
         StorageDone::Read { results, views: self.scans.counts() }
     }
 
     /// Must see each result of the worker before the shard does. Ends the scans of a state that
     /// was replaced.
-    #[doc(hidden)]
     pub fn observe(&mut self, done: &mut StorageDone) {
         match done {
             StorageDone::Read { views, .. } => *views = self.scans.counts(),
@@ -181,7 +175,6 @@ impl SlowRead {
     }
 
     /// See [`ReadOp::list_bytes`].
-    #[doc(hidden)]
     pub fn list_bytes(&self) -> usize {
         if let Work::Read(read) = &self.work { read.list_bytes() } else { 0 }
     }

@@ -36,7 +36,6 @@ struct Position {
 
 impl<S: Store> StorageWorker<S> {
     /// Opens a view of a group for a continuous backup. There is none during a long job of the group.
-    #[doc(hidden)]
     pub fn base(&self, group: GroupId) -> Option<Base> {
         let machine = self.machines.get(&group).filter(|machine| !self.is_broken && !machine.is_lost())?;
         let mut reader = SnapshotReader::new(machine, self.store.view());

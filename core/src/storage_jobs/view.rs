@@ -63,7 +63,6 @@ impl StateView {
     }
 
     /// Like [`Self::keys_to_fetch`], with how much of each record the commands need.
-    #[doc(hidden)]
     pub fn reads_to_fetch(&self, group: GroupId, commands: Bytes) -> Vec<(Bytes, Detail)> {
         let mut reads = self.catalog(group).map(|catalog| catalog.keys_read_by(commands)).unwrap_or_default();
         // Of several reads of a key, one that needs its value comes first, and stays.
@@ -74,7 +73,6 @@ impl StateView {
     }
 
     /// Performs one of these reads, and returns how many bytes it has loaded.
-    #[doc(hidden)]
     pub fn fetch_in(&self, key: &[u8], detail: Detail) -> Result<usize, StoreError> {
         match detail {
             Detail::Values => self.fetch_and_measure(key),

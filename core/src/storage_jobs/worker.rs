@@ -89,7 +89,6 @@ impl<S: Store> StorageWorker<S> {
     }
 
     /// Lets the recent changes use memory that the shards share.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_changes_budget(self, budget: Budget) -> StorageWorker<S> {
         StorageWorker { changes_budget: ChangesBudget::of(budget), ..self }
@@ -110,7 +109,6 @@ impl<S: Store> StorageWorker<S> {
     }
 
     /// Does one job. Returns the job's own result or [`StorageDone::Failed`].
-    #[doc(hidden)]
     pub fn perform(&mut self, job: StorageJob) -> StorageDone {
         // Such a job meets a long one only if that has panicked.
         self.is_broken |= self.paused.is_some() && !job.can_run_in_pause();
@@ -118,7 +116,6 @@ impl<S: Store> StorageWorker<S> {
     }
 
     /// Like the job [`StorageJob::Persist`], but waits until all changes so far are durable.
-    #[doc(hidden)]
     pub fn persist_all(&mut self) -> StorageDone {
         // Only a panic leaves a long job unfinished.
         self.is_broken |= self.paused.is_some();
@@ -139,20 +136,17 @@ impl<S: Store> StorageWorker<S> {
     }
 
     /// Returns whether it keeps large writes that no watcher has read lately. Only maintenance makes this true.
-    #[doc(hidden)]
     pub fn has_unused_changes(&self) -> bool {
         self.changes_budget.has_unused_writes()
     }
 
     /// Forgets those writes, because the node is short of memory.
-    #[doc(hidden)]
     pub fn release_unused_changes(&mut self) {
         self.changes_budget.release_unused_writes();
         self.changes_budget.shrink(&mut self.machines);
     }
 
     /// Returns the memory of the store, and that of the changes which are kept for watchers.
-    #[doc(hidden)]
     pub fn memory(&mut self) -> (StoreMemory, usize) {
         let changes = self.machines.values_mut().flat_map(Machine::all_recent_changes);
         (self.store.memory(), changes.map(|recent| recent.bytes()).sum())

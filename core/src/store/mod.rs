@@ -82,13 +82,11 @@ pub trait Read {
     }
 
     /// Like [`Read::get`], for a caller that needs only the header and the length of the value.
-    #[doc(hidden)]
     fn get_outline(&self, key: &[u8]) -> Result<Option<Outline>, StoreError> {
         Ok(self.get(key)?.map(Outline::whole))
     }
 
     /// Like [`Read::scan_borrowed`], for a visitor that needs only the headers and the lengths of the values.
-    #[doc(hidden)]
     fn scan_outlines(
         &self,
         start: &[u8],
@@ -100,14 +98,12 @@ pub trait Read {
     }
 
     /// Returns the memory that this view keeps from being freed.
-    #[doc(hidden)]
     fn pinned(&self) -> Pinned {
         Pinned::default()
     }
 
     /// Returns a view that keeps only the memory for the keys in `[start, end)`, if that is cheap to make. No other key
     /// may be read from it.
-    #[doc(hidden)]
     fn narrowed(&self, _start: &[u8], _end: &[u8]) -> Option<Self>
     where
         Self: Sized,
@@ -122,7 +118,6 @@ pub trait Read {
     }
 
     /// Returns whether [`Read::get_from_memory`] knows a key. This does not count as reading its value.
-    #[doc(hidden)]
     fn is_in_memory(&self, key: &[u8]) -> bool {
         self.get_from_memory(key).is_some()
     }
@@ -148,13 +143,11 @@ pub trait Store: Read + Send + 'static {
     }
 
     /// Returns whether a large batch should wait for the engine's background work, so that small ones need not.
-    #[doc(hidden)]
     fn is_congested_for(&mut self, _batch: &WriteSet) -> Result<bool, StoreError> {
         Ok(false)
     }
 
     /// The former name of [`Read::get_from_memory`].
-    #[doc(hidden)]
     fn peek(&self, key: &[u8]) -> Option<Option<Bytes>> {
         self.get_from_memory(key)
     }
@@ -181,11 +174,9 @@ pub trait Store: Read + Send + 'static {
 
     /// Tells the engine that the batches so far have stored this format of the cluster. Once they are durable, it may
     /// write files that programs for earlier formats cannot read. Its owner repeats this every few seconds.
-    #[doc(hidden)]
     fn note_format(&mut self, _format: u16) {}
 
     /// Returns the memory that the engine takes, as far as it knows.
-    #[doc(hidden)]
     fn memory(&self) -> StoreMemory {
         StoreMemory::default()
     }

@@ -55,13 +55,11 @@ impl BackupSetting {
 
 impl Members {
     /// Returns where the cluster backs itself up.
-    #[doc(hidden)]
     pub fn backup(&self) -> Option<&BackupSetting> {
         self.last_backup().filter(|setting| !setting.place.is_empty())
     }
 
     /// Also returns the setting of a backup that has ended.
-    #[doc(hidden)]
     pub fn last_backup(&self) -> Option<&BackupSetting> {
         self.backup.as_deref()
     }

@@ -99,13 +99,11 @@ impl fmt::Display for BackupChange {
 
 impl Members {
     /// Returns the state of the backup.
-    #[doc(hidden)]
     pub fn backup_state(&self) -> &BackupState {
         &self.backup_state
     }
 
     /// Returns where and how the cluster backs itself up.
-    #[doc(hidden)]
     pub fn backup_destination(&self) -> Option<Destination> {
         let BackupState { interval_ms, fork, .. } = self.backup_state;
         Some(Destination { setting: self.backup()?.clone(), interval_ms, fork })

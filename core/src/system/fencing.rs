@@ -82,7 +82,6 @@ impl Fencing {
     }
 }
 
-#[doc(hidden)]
 impl Members {
     /// Returns what the cluster stores for fences.
     pub fn fencing(&self) -> &Fencing {

@@ -120,7 +120,6 @@ impl Identity {
     }
 
     /// Whether it remains an administrator until it is revoked.
-    #[doc(hidden)]
     pub fn is_permanent_administrator(&self) -> bool {
         self.is_admin && self.token.is_some() && self.expires_ms.is_none()
     }

@@ -26,9 +26,7 @@ pub(crate) mod votes;
 mod write;
 
 pub use access::directory::Identities;
-#[doc(hidden)]
 pub use backup_setting::BackupSetting;
-#[doc(hidden)]
 pub use backup_state::{BackupChange, BackupState};
 pub use identities::{Grant, Identity, Permission, TokenHash};
 pub use members::{Founder, Member, Members, Vote, check_address, check_name};

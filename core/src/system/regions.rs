@@ -169,7 +169,6 @@ impl fmt::Display for RegionChange {
     }
 }
 
-#[doc(hidden)]
 impl Members {
     /// Returns the regions.
     pub fn regions(&self) -> &Regions {

@@ -74,52 +74,40 @@ pub const FORMAT_WITH_FORKS: u16 = 18;
 pub const FORMAT_MAX: u16 = u8::MAX as u16;
 
 /// The first format whose leaders describe all aspects of buckets in one read.
-#[doc(hidden)]
 pub const FORMAT_WITH_BUCKET_STATES: u16 = 19;
 
 /// The format that introduced stored homes and the other records of access in its row.
-#[doc(hidden)]
 pub const FORMAT_WITH_HOMES: u16 = 19;
 
 /// The first format of links whose receiver acknowledges frames, and takes several chunks of a snapshot at once.
-#[doc(hidden)]
 pub const FORMAT_WITH_FLOW_CONTROL: u16 = 19;
 
 /// The first format of members that relay the links of others.
-#[doc(hidden)]
 pub const FORMAT_WITH_RELAYS: u16 = 19;
 
 /// The first format of entries whose steps of expiry, compaction and range deletes end at a small size.
-#[doc(hidden)]
 pub const FORMAT_WITH_STEP_BYTES: u16 = 19;
 
 /// The first format of stores that keep the outline of a large value beside its key.
-#[doc(hidden)]
 pub const FORMAT_WITH_OUTLINES: u16 = 19;
 
 /// The format that introduced regions, promotions and fences.
-#[doc(hidden)]
 pub const FORMAT_WITH_REGIONS: u16 = 19;
 
 /// The format that introduced the message with which a node withdraws a task from its leader.
-#[doc(hidden)]
 pub const FORMAT_WITH_WITHDRAWALS: u16 = 19;
 
 /// The first format in which all members have keys, with which they prove themselves on links without the secret.
-#[doc(hidden)]
 pub const FORMAT_WITH_MEMBER_KEYS: u16 = 20;
 
 /// The format that introduced the records of logouts, and of the times at which grants grew.
-#[doc(hidden)]
 pub const FORMAT_WITH_LOGOUTS: u16 = 20;
 
 /// The format that introduced the stored keys of members, with which a cluster verifies a fence in its backup.
-#[doc(hidden)]
 pub const FORMAT_WITH_SIGNED_FENCES: u16 = 20;
 
 /// The first format of each corrected result. Entries of earlier formats keep the wrong one, so that all replicas and
 /// all restores apply them alike.
-#[doc(hidden)]
 pub mod corrections {
     /// A put of Consul's API takes a key off its lease of etcd's API, as the put of any other protocol does.
     pub const CONSUL_PUT_LEAVES_LEASE: u16 = 19;

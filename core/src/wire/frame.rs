@@ -146,7 +146,6 @@ pub struct FrameReader {
 
 /// A forwarded write or its reply that can have so many parts that decoding it would hold up a shard.
 /// Later messages may overtake it.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct BulkyMessage {
     bytes: Bytes,
@@ -179,25 +178,21 @@ impl FrameReader {
     }
 
     /// Like [`FrameReader::of`], for a caller that [takes the bulky messages](FrameReader::take_bulky).
-    #[doc(hidden)]
     pub fn leaving_bulky(format: u16) -> FrameReader {
         FrameReader { bulky: Some(Vec::new()), ..FrameReader::of(format) }
     }
 
     /// Returns the messages that were left out of the frames so far.
-    #[doc(hidden)]
     pub fn take_bulky(&mut self) -> Vec<BulkyMessage> {
         self.bulky.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     /// Returns whether a message is arriving in fragments, which shows a link under heavy load.
-    #[doc(hidden)]
     pub fn has_sign_of_load(&self) -> bool {
         self.assemblies.iter().any(Assembly::is_open)
     }
 
     /// Returns the link and the sequence number of the last frame, if the sender must be told of it now.
-    #[doc(hidden)]
     pub fn take_acknowledgement(&mut self, now_ms: u64) -> Option<(u64, u64)> {
         let is_due = self.format >= FORMAT_WITH_FLOW_CONTROL && self.acknowledger.take_due(now_ms);
         is_due.then_some((self.link, self.sequence))
@@ -205,7 +200,6 @@ impl FrameReader {
 
     /// Reads a complete frame with its header, and appends its notices. None: it arrived twice or late,
     /// and must be ignored.
-    #[doc(hidden)]
     pub fn receive(&mut self, frame: Bytes, notices: &mut Vec<Notice>) -> Result<Option<Vec<Envelope>>, FrameError> {
         let header = frame.first_chunk::<HEADER_BYTES>().ok_or(FrameError("cut short"))?;
         if frame.len() != HEADER_BYTES + length(header)? {

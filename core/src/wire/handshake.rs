@@ -74,7 +74,6 @@ pub struct Hello {
 }
 
 /// What one end of a link asks of the other.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Demands {
     /// The member to which the other end is to relay the link.
@@ -191,13 +190,11 @@ impl Hello {
     }
 
     /// Like [`Hello::encode_announcing`], with demands. A refusal has no space for them.
-    #[doc(hidden)]
     pub fn encode_demanding(&self, version: &str, id: AnnouncedId, demands: Demands) -> Vec<u8> {
         self.encode_with_text(&self.text(version, id, demands))
     }
 
     /// Returns the bytes of a refusal that also tells of a forced promotion.
-    #[doc(hidden)]
     pub fn encode_with_fence(&self, fence: &Fence) -> Vec<u8> {
         let fence = fence.encode();
         let reason = self.refused.as_ref().map_or("", |refusal| &refusal.reason);
@@ -205,7 +202,6 @@ impl Hello {
     }
 
     /// Returns the fence in a complete handshake, if it has one.
-    #[doc(hidden)]
     pub fn fence(bytes: &[u8]) -> Option<Fence> {
         Hello::decode(bytes).ok()?.refused.filter(|refusal| refusal.duration == RefusalDuration::Permanent)?;
         let text = bytes.get(FIXED_BYTES..bytes.len().checked_sub(4)?)?;
@@ -322,7 +318,6 @@ impl Hello {
     }
 
     /// Like [`Hello::decode_announced`], and also returns the demands of the sender.
-    #[doc(hidden)]
     pub fn decode_demanding(bytes: &[u8]) -> Result<(Hello, AnnouncedId, Demands), HandshakeError> {
         let fixed = bytes.first_chunk::<FIXED_BYTES>().ok_or(HandshakeError::Malformed("cut short"))?;
         if Hello::length(fixed)? != bytes.len() {

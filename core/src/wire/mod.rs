@@ -20,7 +20,6 @@ pub mod route;
 mod send_window;
 
 /// The former path of [`address_rotation`].
-#[doc(hidden)]
 pub mod whereabouts {
     pub use super::address_rotation::AddressRotation as Whereabouts;
 }

@@ -34,10 +34,8 @@ pub enum Notice {
     /// The answer.
     Answer(u64, Bytes),
     /// How far the sender has shipped the groups that it leads.
-    #[doc(hidden)]
     Shipped(Bytes),
     /// For [`Inbox::notice`](crate::Inbox::notice).
-    #[doc(hidden)]
     Copy(CopyMessage),
 }
 

@@ -14,8 +14,8 @@ use drey_core::Error;
 use drey_core::executor::Task;
 use drey_core::operation::{BucketInfo, Operation, Reply, Write};
 use drey_core::system::Members;
-use drey_io::metrics::{ExecutorMetrics, Measured};
-use drey_io::{
+use drey_node::metrics::{ExecutorMetrics, Measured};
+use drey_node::{
     AccessRules, Config, ConnectionHandler, Invitation, InvitedMember, Node, NodeHandle, NodeStatus, Readiness,
     block_on,
 };
@@ -145,12 +145,17 @@ impl Backend for Alone {
         self.0.readiness()
     }
 
-    async fn call(&self, operation: Operation, timeout_ms: u64) -> Result<Reply, Error> {
+    async fn request(
+        &self,
+        client: drey_node::ClientId,
+        operation: Operation,
+        timeout_ms: u64,
+    ) -> Result<Reply, Error> {
         match &operation {
             // Refuses changes of the system group: after the first token, all later inputs would be
             // refused.
             Operation::Write(command) if matches!(command.write, Write::System(_)) => Err(Error::NoLeader),
-            _ => self.0.call(operation, timeout_ms).await,
+            _ => self.0.request(client, operation, timeout_ms).await,
         }
     }
 

@@ -12,11 +12,7 @@ mod queue;
 mod store;
 mod waiter;
 
-/// For drey's own crates. It can change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::holder::Lock;
-    pub use crate::observer::Observer;
-    pub use crate::store::{Cause, Entry, Last, Put, Store};
-    pub use crate::waiter::Request;
-}
+pub use holder::Lock;
+pub use observer::Observer;
+pub use store::{Cause, Entry, Last, Put, Store};
+pub use waiter::Request;

@@ -148,13 +148,11 @@ impl Certificates {
     }
 
     /// Returns the name under which the holder of the own certificate is admitted as a node.
-    #[doc(hidden)]
     pub fn admission_name(&self) -> Option<String> {
         self.with(|current| current.admission_name.clone())
     }
 
     /// Returns the trusted CAs, and the intermediate ones of the own chain.
-    #[doc(hidden)]
     pub fn authorities(&self) -> Vec<Holder> {
         self.with(|current| current.authorities.clone())
     }
@@ -177,7 +175,6 @@ impl CertificateFiles {
     }
 
     /// Reads each file by itself, for settings that do not name all of them yet.
-    #[doc(hidden)]
     pub fn read_each(&self) -> Result<(), TlsError> {
         self.certificate.as_deref().map(read_certificates).transpose()?;
         self.key.as_deref().map(read_key).transpose()?;

@@ -24,28 +24,21 @@ mod secret;
 mod split_session;
 mod token;
 
+pub use certificates::require_tls13;
 pub use certificates::{CertificateFiles, Certificates};
 pub use credentials::Credentials;
 pub use error::{explain, explain_certificates, explain_handshake, is_without_tls};
+pub use foreign::{ForeignTls, OptionNames};
 pub use holder::Holder;
+pub use holder::{admission_name, admission_name_in, revocation_of, serial_and_name, serial_and_name_in, spiffe_id};
 pub use issue::{Ca, Issued, Subject};
 pub use keyring::{Keyring, TlsError};
+pub use login::Login;
+pub use member_key::{MemberKey, PublicKey, SIGNATURE_BYTES};
+pub use random::random_bytes;
 pub use secret::{ClusterSecret, SecretError, SecretSource};
+pub use split_session::SplitSession;
 pub use token::{derive_token, generate_token, hash_token, is_generated_token};
-
-/// Items that only drey's own crates need. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::certificates::require_tls13;
-    pub use crate::foreign::{ForeignTls, OptionNames};
-    pub use crate::holder::{
-        admission_name, admission_name_in, revocation_of, serial_and_name, serial_and_name_in, spiffe_id,
-    };
-    pub use crate::login::Login;
-    pub use crate::member_key::{MemberKey, PublicKey, SIGNATURE_BYTES};
-    pub use crate::random::random_bytes;
-    pub use crate::split_session::SplitSession;
-}
 
 /// The maximum size of a file. All public authorities together take less than a tenth of it.
 const FILE_BYTES_MAX: usize = 4 << 20;

@@ -20,7 +20,6 @@ pub fn generate_token() -> Result<String, SecretError> {
 ///
 /// Stored hashes depend on these parameters, which are those that OWASP advises for Argon2id. The name and the
 /// time of creation are the salt.
-#[doc(hidden)]
 pub fn derive_token(password: &[u8], name: &str, created_ms: u64) -> String {
     let parameters = Params::new(19 << 10, 2, 1, None).expect("they are in range");
     let (salt, mut bytes) = ([&created_ms.to_le_bytes(), name.as_bytes()].concat(), [0; 32]);
@@ -30,7 +29,6 @@ pub fn derive_token(password: &[u8], name: &str, created_ms: u64) -> String {
 }
 
 /// Returns whether a secret has the form of a generated token.
-#[doc(hidden)]
 pub fn is_generated_token(secret: &[u8]) -> bool {
     secret
         .strip_prefix(PREFIX.as_bytes())

@@ -100,7 +100,7 @@ impl Directory {
 
 impl Store for Directory {
     fn create(&self) -> Result<(), ObjectError> {
-        drey_io::private_files::create_dir_all(&self.root)
+        drey_node::private_files::create_dir_all(&self.root)
             .map_err(|error| ObjectError::Failed(format!("cannot create {}: {error}", self.root.display())))
     }
 

@@ -49,7 +49,7 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn now_ms() -> u64 {
-    drey_io::runtime::now().wall_ms
+    drey_node::runtime::now().wall_ms
 }
 
 /// Formats a time so that `--at` reads it.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::shipping::ObjectError;
-use drey_io::NodeHandle;
+use drey_node::NodeHandle;
 
 use crate::place::Place;
 use crate::store::Store;

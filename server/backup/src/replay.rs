@@ -109,7 +109,7 @@ impl<'a> Replayer<'a> {
         output: Output<'_>,
     ) -> Result<Replayed, ObjectError> {
         let directory = TempDir::new_in(self.scratch).map_err(|error| self.scratch_failed(&error))?;
-        let store = ScratchStore::create(directory.path(), drey_io::internal::spare_memory() / SPARE_MEMORY_ONE_IN);
+        let store = ScratchStore::create(directory.path(), drey_node::memory::spare_memory() / SPARE_MEMORY_ONE_IN);
         let replay = store.and_then(|store| Replay::new(store, self.source.folder(group), until.clone()));
         let mut replay = replay.map_err(|error| self.scratch_failed(&error))?;
         let ended = self.source.fetch(&plan.objects, |name, content| {

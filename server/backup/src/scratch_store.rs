@@ -14,7 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Buf, Bytes};
 use drey_core::store::{Read, Store, StoreError, Visit, WriteSet};
-use drey_io::store::{LsmOptions, LsmStore, LsmView};
+use drey_node::store::{LsmOptions, LsmStore, LsmView};
 use xxhash_rust::xxh3::xxh3_64;
 
 /// A smaller value is not worth a system call.

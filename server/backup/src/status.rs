@@ -5,7 +5,7 @@ use drey_core::printable::printable;
 use drey_core::shipping::{Coverage, Destination, Progress, Published, Span};
 use drey_core::system::{BackupSetting, BackupState};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
-use drey_io::NodeHandle;
+use drey_node::NodeHandle;
 
 use crate::{locked, now_ms};
 
@@ -44,7 +44,7 @@ pub(crate) fn published(node: &NodeHandle, destination: &Destination) -> Option<
 impl Status {
     /// Returns None if the cluster does not back itself up.
     pub fn of(node: &NodeHandle) -> Option<Status> {
-        let members = drey_io::internal::members(node);
+        let members = drey_node::node::instruments::members(node);
         let destination = members.backup_destination()?;
         let heard = |group| {
             let progress = node.backup_progress(group).clone();

@@ -49,6 +49,8 @@ pub use buckets::BucketCommand;
 pub use child::run_with_parent;
 pub use cluster::ClusterCommand;
 pub use config::command::{ConfigCommand, config};
+pub use config::startup::Startup;
+pub use config::stray_variables::stray_variables;
 pub use context::run;
 use context::{Context, suggest_access};
 pub use keys::KeyCommand;
@@ -56,18 +58,11 @@ pub use live::LiveCommand;
 pub use manual::{CompletionsArgs, ManArgs, ReferenceArgs, completions, man, print_page};
 pub use offline::recovery_plan::describe as describe_survivor;
 pub use offline::{CheckArgs, LogCommand, RecoverArgs, check, log, recover};
+pub use options::failover::FailoverArgs;
 pub use options::parse::{command, command_groups, parse, parse_start_args};
+pub use options::settings::Settings;
 pub use options::start::{DemoArgs, Engine, InitialMember, LiveArgs, Runtime, StartArgs};
 pub use options::{Cli, ClientCommand, Command, CommonArgs, SERVER_DEFAULT};
 pub use output::failure::{Exit, Failure};
 pub use shell::shell;
-
-/// Items that only drey's own crates need. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::config::startup::Startup;
-    pub use crate::config::stray_variables::stray_variables;
-    pub use crate::options::failover::FailoverArgs;
-    pub use crate::options::settings::Settings;
-    pub use crate::version::set_commit;
-}
+pub use version::set_commit;

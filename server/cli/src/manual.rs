@@ -89,7 +89,7 @@ fn write_pages(command: &Command, directory: &Path) -> std::io::Result<u64> {
     Man::new(command.clone().name(name.clone())).render(&mut page)?;
     std::fs::create_dir_all(directory)?;
     // Everybody reads man pages, so this draft is not private.
-    let path = drey_io::private_files::follow_links(&directory.join(format!("{name}.1")))?;
+    let path = drey_node::private_files::follow_links(&directory.join(format!("{name}.1")))?;
     let draft = path.with_added_extension("new");
     std::fs::write(&draft, lay_out_examples(&String::from_utf8_lossy(&page)))?;
     std::fs::rename(draft, path)?;

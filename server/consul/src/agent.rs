@@ -2,7 +2,7 @@
 
 use drey_core::NodeId;
 use drey_service::Backend;
-use drey_service::internal::consul::datacenter;
+use drey_service::keyspace::consul::datacenter;
 use serde_json::json;
 
 use crate::request::Request;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use drey_core::operation::ReadMode;
 use drey_core::{Error, Version};
-use drey_io::internal::IndexUse;
-use drey_io::runtime;
+use drey_node::node::known_indexes::IndexUse;
+use drey_node::runtime;
 use drey_service::TIMEOUT_MAX_MS;
 use drey_service::keyspace::Watcher;
 use futures_lite::future;

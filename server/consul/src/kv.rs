@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::keyspace::locks::Unmet;
 use drey_core::operation::{TransactionOp, TransactionResult};
-use drey_io::internal::IndexUse;
+use drey_node::node::known_indexes::IndexUse;
 use http::{HeaderValue, StatusCode};
 
 use crate::blocking;

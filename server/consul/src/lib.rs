@@ -23,9 +23,5 @@ mod sessions;
 mod txn;
 mod verbs;
 
-/// Items that only drey's own crates need. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::routes::{ConsulApi, call_names};
-    pub use crate::txn::OPERATIONS_MAX;
-}
+pub use routes::{ConsulApi, call_names};
+pub use txn::OPERATIONS_MAX;

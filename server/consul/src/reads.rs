@@ -9,7 +9,7 @@ use drey_core::name::KeyRange;
 use drey_core::operation::keyspace::Query;
 use drey_core::operation::{KeyValue, ReadMode};
 use drey_core::{Error, Version};
-use drey_io::internal::{Fingerprint, IndexUse};
+use drey_node::node::known_indexes::{Fingerprint, IndexUse};
 use drey_service::TIMEOUT_DEFAULT_MS;
 use memchr::memmem::Finder;
 

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use bytes::Bytes;
 use drey_core::operation::ReadMode;
 use drey_service::Call;
-use drey_service::internal::consul::{ConsulKeyspace, datacenter};
+use drey_service::keyspace::consul::{ConsulKeyspace, datacenter};
 use http::request::Parts;
 use percent_encoding::percent_decode_str;
 

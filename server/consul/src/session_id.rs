@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-pub(crate) use drey_service::internal::consul::session_uuid as format;
+pub(crate) use drey_service::keyspace::consul::session_uuid as format;
 
 use crate::response::{Failure, Served};
 

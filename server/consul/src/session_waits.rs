@@ -6,9 +6,9 @@
 use std::time::{Duration, Instant};
 
 use drey_core::operation::keyspace::locks::LockSession;
-use drey_io::internal::IndexUse;
-use drey_io::runtime;
-use drey_service::internal::consul::{ReplyHash, SessionList};
+use drey_node::node::known_indexes::IndexUse;
+use drey_node::runtime;
+use drey_service::keyspace::consul::{ReplyHash, SessionList};
 
 use crate::request::Request;
 use crate::response::Served;

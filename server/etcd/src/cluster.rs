@@ -11,10 +11,10 @@ use drey_etcd_api::{
     AlarmAction, AlarmMember, AlarmRequest, AlarmResponse, AlarmType, EmptyRequest, HashKvResponse, Header,
     HeaderResponse, Member, MemberListResponse, MoveLeaderRequest, RevisionRequest, StatusResponse, VersionResponse,
 };
-use drey_io::{NodeStatus, runtime};
-use drey_service::internal::probes::{NO_SPACE, lacks_space, means_no_space};
+use drey_node::{NodeStatus, runtime};
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
+use drey_service::status::probes::{NO_SPACE, lacks_space, means_no_space};
 use drey_service::{Backend, status};
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

@@ -7,8 +7,9 @@ use drey_etcd_api::{
     RangeResponse, RangeStreamResponse, RequestOp, ResponseOp, RevisionRequest, TxnRequest, TxnResponse,
 };
 use drey_service::Outgoing;
-use drey_service::internal::{EtcdLimits, RangePart, RangeParts};
+use drey_service::budgets::etcd_limits::EtcdLimits;
 use drey_service::keyspace::Keyspace;
+use drey_service::keyspace::parts::{RangePart, RangeParts};
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::rpc::Code;
 use futures_lite::StreamExt;

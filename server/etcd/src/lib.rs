@@ -23,10 +23,5 @@ mod snapshot;
 mod watch;
 mod wire;
 
+pub use routes::call_names;
 pub use routes::route;
-
-/// Items that only drey's own crates need.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::routes::call_names;
-}

@@ -10,7 +10,7 @@ use drey_etcd_api::{
     PutRequest, QueueRequest, UnlockRequest,
 };
 use drey_service::Outgoing;
-use drey_service::internal::EtcdLimits;
+use drey_service::budgets::etcd_limits::EtcdLimits;
 use drey_service::keyspace::{Keyspace, Watcher};
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
 use futures_lite::StreamExt;

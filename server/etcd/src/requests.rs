@@ -13,7 +13,7 @@ use drey_etcd_api::{
     Compare, CompareResult, CompareTarget, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, SortOrder,
     SortTarget, TxnRequest,
 };
-use drey_service::internal::EtcdLimits;
+use drey_service::budgets::etcd_limits::EtcdLimits;
 use prost::Message;
 
 use crate::errors::{

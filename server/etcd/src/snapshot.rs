@@ -8,7 +8,7 @@ use drey_core::system::Permission;
 use drey_core::{Error, Version};
 use drey_etcd_api::{EmptyRequest, SnapshotPartResponse};
 use drey_etcd_files::SnapshotWriter;
-use drey_service::internal::described::name_filled_buckets;
+use drey_service::keys::described::name_filled_buckets;
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
 use drey_service::{Call, Outgoing, buckets, large_json};

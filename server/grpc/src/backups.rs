@@ -9,9 +9,9 @@ use drey_client::proto::{
     SetBackupResponse, SnapshotInfo, SnapshotRequest,
 };
 use drey_core::Error;
-use drey_io::internal::{RestoreReport, WithIdentities};
-use drey_io::{RestoreOptions, Restored, Snapshot, runtime};
-use drey_service::internal::USUAL_BYTES_MAX;
+use drey_node::backup::{RestoreReport, WithIdentities};
+use drey_node::{RestoreOptions, Restored, Snapshot, runtime};
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use futures_lite::{future, stream};
 

@@ -9,10 +9,11 @@ use drey_core::name::BucketName;
 use drey_core::operation::bucket_state::BucketState;
 use drey_core::operation::replication::ImportInfo;
 use drey_core::{Error, Version};
+use drey_node::calls::protection;
+use drey_service::access::bound_quotas;
 use drey_service::buckets::{self, BucketOptions};
-use drey_service::internal::consul::ConsulKeyspace;
-use drey_service::internal::described::{self, Described};
-use drey_service::internal::{bound_quotas, protection};
+use drey_service::keys::described::{self, Described};
+use drey_service::keyspace::consul::ConsulKeyspace;
 use drey_service::{Call, json};
 
 use crate::convert;

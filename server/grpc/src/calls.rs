@@ -12,14 +12,16 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Entry, Moment, Write, WriteId};
 use drey_core::printable::printable;
 use drey_core::{Error, Version, ViewId};
-use drey_io::calls::requests::{
+use drey_node::calls::requests::{
     self, BatchReply, DeleteRangeReply, DeleteReply, ExpireReply, PutReply, Request, TxnReply,
 };
-use drey_service::internal::scan::{PageWithCall, Scan, scan_at, scan_elements};
-use drey_service::internal::search::Search;
-use drey_service::internal::{admissions, consul, issuers, kv, largest, records, roles, users};
+use drey_service::access::{admissions, issuers, roles, users};
+use drey_service::keys::scan::{PageWithCall, Scan, scan_at, scan_elements};
+use drey_service::keys::search::Search;
+use drey_service::keys::{kv, largest};
+use drey_service::keyspace::consul;
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
-use drey_service::live::activity;
+use drey_service::live::{activity, records};
 use drey_service::{Call, collections, status};
 use futures_lite::{StreamExt, stream};
 use prost::Message;

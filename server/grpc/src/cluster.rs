@@ -7,7 +7,7 @@ use drey_client::proto::{
 };
 use drey_core::system::Members;
 use drey_core::{Error, GroupId, Incarnation, NodeId};
-use drey_io::{Invitation, NodeHandle};
+use drey_node::{Invitation, NodeHandle};
 use drey_service::members::{MemberRef, NewMember};
 use drey_service::{Backend, Call, Change};
 
@@ -69,7 +69,7 @@ pub(crate) async fn transfer_leader(
 
 /// `Cluster.Promote`.
 pub(crate) async fn promote(call: &Call, request: PromoteRequest) -> Result<PromoteResponse, Error> {
-    drey_service::internal::regions::promote(call, request).await
+    drey_service::regions::promote(call, request).await
 }
 
 /// `Cluster.ClaimPromotion`.
@@ -77,7 +77,7 @@ pub(crate) async fn claim_promotion(
     call: &Call,
     request: ClaimPromotionRequest,
 ) -> Result<ClaimPromotionResponse, Error> {
-    drey_service::internal::regions::claim(call, request).await
+    drey_service::regions::claim(call, request).await
 }
 
 /// `Cluster.ReloadConfig`.

@@ -4,7 +4,7 @@ use drey_client::proto::{self, condition::Test, op};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Condition, OpResult, ReadMode, WriteId};
 use drey_core::{Error, Version};
-pub(crate) use drey_service::internal::message_of_entry as entry;
+pub(crate) use drey_service::collections::message_of_entry as entry;
 
 pub(crate) fn read_mode(mode: i32) -> Result<ReadMode, Error> {
     match proto::ReadMode::try_from(mode) {

@@ -1,9 +1,9 @@
 //! Receives gRPC calls as HTTP/2 requests, and returns their responses.
 
 use drey_service::budgets::in_transit::CallGuard;
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
-use drey_service::internal::Decodable;
-use drey_service::internal::USUAL_BYTES_MAX;
+use drey_service::call::decoding::Decodable;
 use drey_service::large_json::{ITEMS_ON_EXECUTOR_MAX, on_own_thread};
 use drey_service::{Call, TIMEOUT_MAX_MS};
 use http::{Method, Request, Response, Uri, header};

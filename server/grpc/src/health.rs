@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use drey_client::CLUSTER_SERVICE_PREFIX;
 use drey_core::printable::printable;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::{AnyBackend, Backend, Call, Outgoing};
 use futures_lite::{StreamExt, stream};
 

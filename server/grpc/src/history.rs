@@ -8,8 +8,8 @@ use drey_client::proto::{
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Change, KeyVersion, Moment};
 use drey_core::{Error, Version};
-use drey_service::internal::facts;
 use drey_service::json::history::message;
+use drey_service::keys::facts;
 use drey_service::{Call, history};
 
 use crate::{convert, watch};

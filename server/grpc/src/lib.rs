@@ -49,8 +49,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use drey_client::MEMBERS_METADATA_KEY;
-use drey_io::coalesce::coalesce;
-use drey_io::hyper_io::{HyperExecutor, HyperIo, HyperTimer};
+use drey_node::coalesce::coalesce;
+use drey_node::hyper_io::{HyperExecutor, HyperIo, HyperTimer};
 use drey_service::rpc::{Format, Router};
 use drey_service::{AnyBackend, Backend, BoxedBody, Call, Caller, Client, Protocol, Socket};
 use futures_lite::future::BoxedLocal;

@@ -13,11 +13,11 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use drey_core::limits::{BATCH_OPS_MAX, VALUE_BYTES_MAX};
 use drey_core::{Error, protobuf_fields};
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::Client;
 use drey_service::budgets::in_transit::{IncomingRequest, Reserved};
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
-use drey_service::internal::Decodable;
+use drey_service::call::decoding::Decodable;
 use http_body::Body;
 use prost::Message;
 

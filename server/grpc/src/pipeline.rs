@@ -15,7 +15,7 @@ use drey_client::PIPELINED_BYTES_MAX;
 use drey_client::proto::pipeline_request::Call as Asked;
 use drey_client::proto::pipeline_response::Result as Answer;
 use drey_client::proto::{PipelineRequest, PipelineResponse};
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::budgets::client::SMALL_REPLY_BYTES_MAX;
 use drey_service::budgets::in_transit::{CallGuard, PipelineGuard};
 use drey_service::{Backend, Call, Outgoing, TIMEOUT_MAX_MS};

@@ -7,7 +7,7 @@ use std::pin::Pin;
 use bytes::{Buf, Bytes, BytesMut};
 use drey_service::Client;
 use drey_service::budgets::{Held, Resource};
-use drey_service::internal::Decodable;
+use drey_service::call::decoding::Decodable;
 use hyper::body::{Body, Incoming};
 use prost::Message;
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::rpc::{Messages, Method, Route, TIMEOUT_DEFAULT_MS};
 use drey_service::{Call, Client, TIMEOUT_MAX_MS};
 use futures_lite::{StreamExt, future, stream};

@@ -6,9 +6,9 @@ use drey_client::proto::{self, Event, WatchEvents, WatchRequest};
 use drey_core::Version;
 use drey_core::name::BucketName;
 use drey_core::operation::{Change, ChangeKind, Changes, Entry};
-use drey_io::calls::watch::Watch;
+use drey_node::calls::watch::Watch;
 use drey_service::Call;
-use drey_service::internal::watch::{ChangesWithCall, sent_until};
+use drey_service::keys::watch::{ChangesWithCall, sent_until};
 use futures_lite::{StreamExt, stream};
 
 use crate::body::Messages;
@@ -24,7 +24,7 @@ pub(crate) async fn watch(call: &Call, request: WatchRequest) -> Result<Messages
         with_previous: request.return_previous,
         ends: false,
     };
-    let (first, rest) = drey_service::internal::watch::watch(call, BucketName::new(request.bucket)?, watch).await?;
+    let (first, rest) = drey_service::keys::watch::watch(call, BucketName::new(request.bucket)?, watch).await?;
     let message = |(changes, call): ChangesWithCall| Ok(call.reply_part(frame(&events(changes))?));
     let first = message(first)?;
     Ok(Box::pin(stream::iter([Ok(first)]).chain(rest.map(move |changes| message(changes?)))))

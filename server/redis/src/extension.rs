@@ -8,8 +8,9 @@ use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::name::BucketName;
 use drey_core::sorted::IndirectSort;
-use drey_io::internal::{Awaited, extend_with};
-use drey_io::{Extension, NodeHandle};
+use drey_node::extension::extend_with;
+use drey_node::extension::questions::Awaited;
+use drey_node::{Extension, NodeHandle};
 use drey_service::{Backend, Call};
 use prost::Message;
 

@@ -38,14 +38,9 @@ mod shared_cache;
 mod value;
 mod waiters;
 
+pub use access::allows_writes;
 pub use connection::serve;
+pub use connection::{Transport, serve_transport};
 pub use extension::extend;
+pub use failover::{ExtraPort, FailoverSettings, attend, hand_over};
 pub use refusal::code_of;
-
-/// For drey's own crates. It can change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use crate::access::allows_writes;
-    pub use crate::connection::{Transport, serve_transport};
-    pub use crate::failover::{ExtraPort, FailoverSettings, attend, hand_over};
-}

@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize};
 use std::sync::{Arc, LazyLock, Mutex, OnceLock};
 
 use drey_core::operation::Owner;
-use drey_io::NodeHandle;
-use drey_io::internal::state_of;
-use drey_service::internal::records::Records;
+use drey_node::NodeHandle;
+use drey_node::node::program_state::state_of;
+use drey_service::live::records::Records;
 use drey_service::{AnyBackend, Backend};
 
 use crate::access::log::Log;

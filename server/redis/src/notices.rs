@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use drey_core::sorted::SortedMap;
-use drey_io::mailbox::{Mailbox, Reply, ReplySender, Sender, mailbox, reply};
+use drey_node::mailbox::{Mailbox, Reply, ReplySender, Sender, mailbox, reply};
 
 /// The most notices that wait for a connection.
 const NOTICES_MAX: usize = 4;

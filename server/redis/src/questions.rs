@@ -1,7 +1,7 @@
 //! The questions that a node asks all others, and their answers. The nodes may be of different versions.
 
 use bytes::Bytes;
-use drey_service::internal::records::SlowCall;
+use drey_service::live::records::SlowCall;
 use prost::{Enumeration, Message};
 
 /// A question to each node.

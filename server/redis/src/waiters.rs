@@ -3,7 +3,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drey_core::sorted::SortedMap;
-use drey_io::mailbox::ReplySender;
+use drey_node::mailbox::ReplySender;
 
 /// The blocking commands of this process, by [`Waiter::number`](drey_core::executor::Waiter::number).
 pub(crate) fn registered() -> MutexGuard<'static, SortedMap<u64, Option<ReplySender<()>>>> {

@@ -11,9 +11,9 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::Socket;
-use drey_service::internal::ABANDONED_AFTER;
+use drey_service::call::ABANDONED_AFTER;
 use futures_lite::{AsyncRead, AsyncWrite, future};
 
 /// A socket that can look one byte ahead. Clones share it.

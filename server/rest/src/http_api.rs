@@ -1,7 +1,7 @@
 //! Carries the calls of another product's HTTP API: see [`HttpApi`].
 
 use drey_service::budgets::in_transit::CallGuard;
-use drey_service::internal::HttpApi;
+use drey_service::http_api::HttpApi;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use http::Response;
 use http::request::Parts;

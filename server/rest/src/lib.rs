@@ -41,8 +41,8 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use drey_io::hyper_io::{HyperIo, HyperTimer};
-use drey_service::internal::HttpApi;
+use drey_node::hyper_io::{HyperIo, HyperTimer};
+use drey_service::http_api::HttpApi;
 use drey_service::rpc::{Format, Route, Router};
 use drey_service::{AnyBackend, BoxedBody, Call, Caller, Client, Protocol, Socket, large_json};
 use futures_lite::future::{self, BoxedLocal};
@@ -83,7 +83,6 @@ pub fn serve(
 }
 
 /// Like [`serve`], with the calls of another HTTP API.
-#[doc(hidden)]
 pub fn serve_with(
     backend: AnyBackend,
     client: Rc<Client>,
@@ -127,7 +126,6 @@ pub fn serve_with(
 
 /// Answers one request for a probe, or with `has_metrics` for the metrics, without asking for credentials. Then it
 /// closes the connection, so that nobody can hold it.
-#[doc(hidden)]
 pub fn serve_monitor(
     backend: AnyBackend,
     client: Rc<Client>,
@@ -160,7 +158,6 @@ pub fn answer_request(
 }
 
 /// Like [`answer_request`], with the calls of another HTTP API.
-#[doc(hidden)]
 pub fn answer_request_with(
     backend: AnyBackend,
     client: Rc<Client>,

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drey_core::{Error, Version};
 use drey_service::Outgoing;
-use drey_service::internal::HttpApi;
+use drey_service::http_api::HttpApi;
 use drey_service::rpc::{Code, Status};
 use http::request::Parts;
 use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};

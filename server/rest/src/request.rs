@@ -4,7 +4,9 @@
 use bytes::Bytes;
 use drey_core::operation::WriteId;
 use drey_service::budgets::in_transit::CallGuard;
-use drey_service::internal::{Decodable, USUAL_BYTES_MAX, charge_reply};
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
+use drey_service::call::decoding::Decodable;
+use drey_service::call::excess::charge_reply;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};

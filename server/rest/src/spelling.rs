@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::pin::pin;
 use std::task::{Context, Waker};
 
-use drey_io::hyper_io::HyperIo;
+use drey_node::hyper_io::HyperIo;
 use futures_lite::future;
 use futures_lite::io::Cursor;
 use http::{Extensions, HeaderMap, HeaderName, Request, Response};

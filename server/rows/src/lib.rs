@@ -85,7 +85,6 @@ pub struct Options {
     /// The same for the values.
     pub value_column: Option<String>,
     /// The caller takes the flags of Consul's rows.
-    #[doc(hidden)]
     pub keeps_flags: bool,
     /// The rows go to Consul's clients, so a file may be Consul's although it has no flags.
     pub is_for_consul: bool,
@@ -148,7 +147,6 @@ impl<'a> Rows<'a> {
     }
 
     /// Returns the flags of the last row, if it names any or is one of Consul. They are 0 without `Options::keeps_flags`.
-    #[doc(hidden)]
     pub fn flags(&self) -> Option<u64> {
         self.parser.flags()
     }
@@ -159,7 +157,6 @@ impl<'a> Rows<'a> {
     }
 
     /// Returns whether the rows so far are an export of etcdctl.
-    #[doc(hidden)]
     pub fn is_of_etcd(&self) -> bool {
         self.parser.is_of_etcd()
     }

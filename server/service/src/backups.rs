@@ -3,8 +3,8 @@
 
 use drey_core::Error;
 use drey_core::printable::printable;
-use drey_io::internal::{RestoreReport, RestoredIdentities, WithIdentities};
-use drey_io::{Backup, RestoreOptions, Restored, Snapshot, Upload};
+use drey_node::backup::{RestoreReport, RestoredIdentities, WithIdentities};
+use drey_node::{Backup, RestoreOptions, Restored, Snapshot, Upload};
 
 use crate::Backend;
 use crate::access::changes::LAG_MAX;
@@ -30,7 +30,6 @@ impl<B: Backend> Administration<'_, B> {
         self.restore_with(options, WithIdentities::InNewCluster)
     }
 
-    #[doc(hidden)]
     pub fn restore_with(&self, options: RestoreOptions, with: WithIdentities) -> Result<Upload, Error> {
         let action = if options.replace { "start an upload that replaces buckets" } else { "start an upload" };
         self.audit(action, self.node()?.receive_archive_with(options, with))
@@ -41,7 +40,6 @@ impl<B: Backend> Administration<'_, B> {
         Ok(self.finish_restore_with_identities(upload).await?.0)
     }
 
-    #[doc(hidden)]
     pub async fn finish_restore_with_identities(&self, upload: Upload) -> Restoration {
         self.conclude("restore an archive", upload.finish_with_identities().await).await
     }
@@ -61,7 +59,6 @@ impl<B: Backend> Administration<'_, B> {
         Ok(self.restore_snapshot_with(name, options, WithIdentities::InNewCluster).await?.0)
     }
 
-    #[doc(hidden)]
     pub async fn restore_snapshot_with(
         &self,
         name: &str,
@@ -97,7 +94,7 @@ impl<B: Backend> Administration<'_, B> {
         self.audit(&format!("delete snapshot {name}"), self.node()?.delete_snapshot(name).await)
     }
 
-    fn node(&self) -> Result<&drey_io::NodeHandle, Error> {
+    fn node(&self) -> Result<&drey_node::NodeHandle, Error> {
         self.call().backend().node()
     }
 }

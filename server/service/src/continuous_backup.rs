@@ -10,10 +10,10 @@ use drey_core::printable::printable;
 use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::wire::format::FORMAT_WITH_BOUNDS;
 use drey_core::{Error, NodeId};
-use drey_io::calls::buckets::join_all;
-use drey_io::calls::requests::{FromReply, MembersReply};
-use drey_io::internal::state_of;
-use drey_io::{NodeHandle, runtime};
+use drey_node::calls::buckets::join_all;
+use drey_node::calls::requests::{FromReply, MembersReply};
+use drey_node::node::program_state::state_of;
+use drey_node::{NodeHandle, runtime};
 use tokio::sync::Semaphore;
 
 use crate::Backend;
@@ -34,7 +34,6 @@ impl Default for Tries {
     }
 }
 
-#[doc(hidden)]
 impl<B: Backend> Administration<'_, B> {
     pub async fn set_backup(&self, request: SetBackupRequest) -> Result<SetBackupResponse, Error> {
         let SetBackupRequest { place, keep_ms, encrypt_to, unencrypted, interval_ms } = request;

@@ -8,7 +8,7 @@ use std::any::Any;
 use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
-use drey_io::{mailbox, runtime};
+use drey_node::{mailbox, runtime};
 use futures_lite::future::Boxed;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
@@ -18,7 +18,6 @@ use crate::budgets::USUAL_BYTES_MAX;
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// A request with more operations is oversized, and is decoded [on its own thread](on_own_thread).
-#[doc(hidden)]
 pub const ITEMS_ON_EXECUTOR_MAX: usize = 20_000;
 
 thread_local! {
@@ -36,7 +35,6 @@ pub async fn process<T>(data_bytes: usize, work: impl FnOnce() -> T) -> T {
 
 /// Like [`process`], but oversized data gets a thread of its own. An executor has one such thread at a time,
 /// because the result can be several times as large as the data that its call has reserved.
-#[doc(hidden)]
 pub async fn process_any<T: Send + 'static>(data_bytes: usize, work: impl FnOnce() -> T + Send + 'static) -> T {
     if data_bytes <= USUAL_BYTES_MAX {
         return process(data_bytes, work).await;
@@ -46,7 +44,6 @@ pub async fn process_any<T: Send + 'static>(data_bytes: usize, work: impl FnOnce
 
 /// Runs work on an oversized request or reply. If no thread can be started, it runs here: the write may
 /// have been applied already.
-#[doc(hidden)]
 pub async fn on_own_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     result_of(run_on_thread(erase(work), None).await)
 }
@@ -84,7 +81,6 @@ fn run_on_thread(work: Work, threads: Option<Arc<Semaphore>>) -> Boxed<Box<dyn A
 }
 
 /// Returns the most objects and lists that a text can have, if they can matter.
-#[doc(hidden)]
 pub fn count_parts(text: &[u8]) -> usize {
     if text.len() <= SMALL_BYTES_MAX { 0 } else { text.iter().filter(|byte| matches!(byte, b'{' | b'[')).count() }
 }
@@ -119,7 +115,7 @@ mod tests {
     use std::thread::sleep;
     use std::time::Duration;
 
-    use drey_io::runtime::{ExecutorConfig, RuntimeKind};
+    use drey_node::runtime::{ExecutorConfig, RuntimeKind};
     use futures_lite::future::{poll_once, zip};
 
     use super::*;

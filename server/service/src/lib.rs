@@ -28,23 +28,23 @@
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
-mod access;
-mod audit;
+pub mod access;
+pub mod audit;
 mod backend;
 pub mod backups;
 pub mod budgets;
-mod call;
+pub mod call;
 pub mod collections;
 mod connection;
 mod continuous_backup;
-mod element_edit;
-mod findings;
-mod http_api;
-mod imports;
+pub mod element_edit;
+pub mod findings;
+pub mod http_api;
+pub mod imports;
 pub mod json;
-mod keys;
+pub mod keys;
 pub mod keyspace;
-mod kubernetes;
+pub mod kubernetes;
 pub mod large_json;
 pub mod live;
 pub mod logging;
@@ -52,9 +52,9 @@ pub mod members;
 pub mod metrics;
 mod ownership;
 pub mod pattern;
-mod programs;
+pub mod programs;
 mod protobuf;
-mod regions;
+pub mod regions;
 mod reload;
 pub mod rpc;
 pub mod status;
@@ -68,65 +68,8 @@ pub use budgets::{Budgets, Client, Outgoing, Settings};
 pub use call::{Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
 pub use connection::{BoxedBody, Duplex, Socket};
 pub use drey_core::executor::{Overlay, overlay};
-use drey_io::calls::wrong_reply;
-pub use drey_io::calls::{buckets, history};
-pub use drey_io::metrics::Protocol;
+use drey_node::calls::wrong_reply;
+pub use drey_node::calls::{buckets, history};
+pub use drey_node::metrics::Protocol;
 pub use reload::{Change, Reload};
 pub use time_slice::TimeSlice;
-
-/// Items that only drey's own crates need. They may change in any release.
-#[doc(hidden)]
-pub mod internal {
-    pub use drey_io::calls::{protection, wrong_reply};
-
-    pub use crate::access::users::set_judge_of_commands;
-    pub use crate::access::{AccessSettings, Keeper, acl, admissions, bound_quotas, issuers, roles, users};
-    pub use crate::audit::AuditedWrite;
-    pub use crate::budgets::client::connect_deferred;
-    pub use crate::budgets::etcd_limits::EtcdLimits;
-    pub use crate::budgets::reserve::USUAL_BYTES_MAX;
-    pub use crate::budgets::script_time::{
-        SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX, script_time_limit, set_script_time_limit,
-    };
-    pub use crate::budgets::transaction::TransactionMemory;
-    pub use crate::call::ABANDONED_AFTER;
-    /// Regions and their promotion.
-    pub mod regions {
-        pub use crate::regions::{claim, promote, set_region};
-    }
-    pub use crate::call::decoding::{Decodable, hold_instead_of_request, reserve_oversized};
-    pub use crate::call::excess::charge_reply;
-    pub use crate::call::lists::{checked_list, reserved_list};
-    pub use crate::collections::message_of_entry;
-    pub use crate::element_edit::{ElementEdit, edit_element};
-    pub use crate::findings::{Examiner, finding_kinds, findings_of_cluster};
-    pub use crate::http_api::{Answer, HttpApi};
-    pub use crate::json::facts::JsonFacts;
-    pub use crate::keys::{counts, described, facts, kv, largest, scan, search, watch};
-    pub use crate::keyspace::parts::{RangePart, RangeParts, RangeTotals};
-    pub use crate::keyspace::watch::restart_watcher;
-    pub use crate::live::records;
-    pub use crate::logging::audit_file::audit_to;
-    pub use crate::metrics::rpc_counts::RpcCount;
-    pub use crate::status::probes;
-
-    /// The calls behind Consul's API.
-    pub mod consul {
-        pub use crate::keyspace::consul::*;
-    }
-
-    /// The importing state of buckets.
-    pub mod imports {
-        pub use crate::imports::replay;
-    }
-
-    /// The messages of tasks.
-    pub mod programs {
-        pub use crate::programs::{Advance, Denial, Line, Pop, Program, Reply, Report, Wait, Watch};
-    }
-
-    /// The objects of Kubernetes, for people.
-    pub mod kubernetes {
-        pub use crate::kubernetes::{Field, Object, Secrets, changes};
-    }
-}

@@ -11,14 +11,14 @@ use drey_core::operation::{Operation, ReadMode};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::system::{Identities, Identity, Members, check_address, check_name};
 use drey_core::{Error, GroupId, NodeId};
-use drey_io::calls::members;
-use drey_io::calls::requests::{self, Request};
-use drey_io::{AccessRules, Invitation};
+use drey_node::calls::members;
+use drey_node::calls::requests::{self, Request};
+use drey_node::{AccessRules, Invitation};
 
 use crate::access::admissions;
 use crate::{Backend, Call, Change, audit};
 
-pub use drey_io::calls::members::{Joined, MemberRef, NewMember};
+pub use drey_node::calls::members::{Joined, MemberRef, NewMember};
 
 /// A call whose caller may change the cluster.
 pub struct Administration<'a, B> {
@@ -53,7 +53,7 @@ impl<B: Backend> Call<B> {
         let mut rules = self.backend().access();
         if rules.may_be_open && !rules.is_certain {
             // No quorum can tell whether a first token exists. If one does, it is among the writes that are lost.
-            rules = Rc::new(self.backend().access_with(drey_io::internal::members(self.backend().node()?)));
+            rules = Rc::new(self.backend().access_with(drey_node::node::instruments::members(self.backend().node()?)));
         }
         self.require_administrator(&rules)?;
         Ok(Administration { call: self, name: self.caller().name(&rules), rules })
@@ -78,7 +78,6 @@ impl<B: Backend> Call<B> {
     }
 
     /// Adds to the refusal of a node that asks to join how it gets the right to do so.
-    #[doc(hidden)]
     pub fn explain_to_node(&self, refusal: Error) -> Error {
         if !matches!(refusal, Error::Unauthenticated(_) | Error::PermissionDenied(_)) {
             return refusal;
@@ -108,7 +107,6 @@ impl<B: Backend> Administration<'_, B> {
     }
 
     /// Returns the users and roles as they were at the start of the call.
-    #[doc(hidden)]
     pub fn users(&self) -> &Identities {
         self.rules.identities()
     }

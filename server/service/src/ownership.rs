@@ -12,7 +12,7 @@ use drey_core::operation::{Command, Operation, Owner, Reply, Write, WriteId};
 use drey_core::scheduler::cost::Cost;
 use drey_core::wire::format::FORMAT_WITH_OWNERS;
 use drey_core::{Error, GroupId};
-use drey_io::internal::identity_connections_max;
+use drey_node::node::instruments::identity_connections_max;
 
 use crate::budgets::Tenant;
 use crate::{Backend, Call};

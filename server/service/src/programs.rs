@@ -11,7 +11,7 @@ use drey_core::collection::Kind;
 use drey_core::executor::TaskPosition;
 use prost::Message;
 
-use crate::internal::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};
+use crate::budgets::script_time::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};
 
 /// Commands of one client.
 #[derive(Message)]

@@ -83,7 +83,6 @@ pub struct Route {
 
 impl Route {
     /// Returns the size of its largest request.
-    #[doc(hidden)]
     pub fn request_bytes_max(&self, call: &Call) -> usize {
         if self.is_public { EtcdLimits::DEFAULT } else { EtcdLimits::of(call.client()) }.message_bytes()
     }

@@ -6,7 +6,7 @@ use drey_core::limits::{REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, Key};
 use drey_core::system::Permission;
 use drey_core::{Error, small_limits};
-use drey_io::metrics::Started;
+use drey_node::metrics::Started;
 use prost::Message;
 
 use crate::audit::AuditedWrite;
@@ -36,7 +36,6 @@ impl<B: Backend> Call<B> {
 
     /// Like [`Call::execute`], with `send` in place of [`Backend::execute`]. The program must also keep to the caller's
     /// [restrictions](Call::restrictions).
-    #[doc(hidden)]
     pub async fn execute_with<F: Future<Output = Result<Bytes, Error>>>(
         &self,
         bucket: &BucketName,
@@ -74,7 +73,6 @@ impl<B: Backend> Call<B> {
     }
 
     /// Withdraws the tasks of this call's connection that still wait for a bucket's executor. They then fail.
-    #[doc(hidden)]
     pub fn withdraw_tasks(&self, bucket: &BucketName) {
         if let Ok(node) = self.backend().node() {
             node.withdraw_tasks(bucket, self.client().number);
@@ -116,13 +114,11 @@ impl<B: Backend> Call<B> {
     }
 
     /// Returns whether the client's latest replies have needed reservations.
-    #[doc(hidden)]
     pub fn expects_large_replies(&self) -> bool {
         self.client().reply_bytes() > SMALL_REPLY_BYTES_MAX
     }
 
     /// Lets the client's next tasks reserve memory for their replies.
-    #[doc(hidden)]
     pub fn expect_large_replies(&self) {
         self.client().expect_reply(2 * SMALL_REPLY_BYTES_MAX);
     }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use drey_io::runtime;
+use drey_node::runtime;
 
 /// How long a task works before the others get a turn.
 const SLICE: Duration = Duration::from_millis(1);

@@ -69,7 +69,7 @@ pub(crate) fn return_freed_memory() {
             let checks = if busy_intervals > 0 { BUSY_CHECKS_PER_INTERVAL } else { 1 };
             let is_idle = cpu_time_of_interval(checks) < IDLE_CPU_TIME;
             busy_intervals = if is_idle { 0 } else { busy_intervals + 1 };
-            let intervals = drey_io::memory_budget() / BUDGET_BYTES_PER_INTERVAL;
+            let intervals = drey_node::memory_budget() / BUDGET_BYTES_PER_INTERVAL;
             if busy_intervals % intervals.clamp(BUSY_INTERVALS_MIN, BUSY_INTERVALS_MAX) == 0 {
                 collect();
             }
@@ -79,7 +79,7 @@ pub(crate) fn return_freed_memory() {
     drop(
         thread::Builder::new()
             .name("drey-memory".to_owned())
-            .stack_size(drey_io::internal::SMALL_STACK_BYTES)
+            .stack_size(drey_node::threads::SMALL_STACK_BYTES)
             .spawn(work),
     );
 }
@@ -97,7 +97,7 @@ fn cpu_time_of_interval(checks: u32) -> Duration {
     let before = cpu_time();
     for _ in 1..checks {
         thread::sleep(INTERVAL / checks);
-        if drey_io::internal::is_memory_tight() {
+        if drey_node::memory::is_memory_tight() {
             collect();
         }
     }

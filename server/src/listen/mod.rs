@@ -12,10 +12,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drey_consul::internal::ConsulApi;
-use drey_io::internal::deferred_admission;
-use drey_io::{Admission, ShardHandle, Stream, TooManyConnections, metrics, runtime};
-use drey_service::internal::connect_deferred;
+use drey_consul::ConsulApi;
+use drey_node::node::instruments::deferred_admission;
+use drey_node::{Admission, ShardHandle, Stream, TooManyConnections, metrics, runtime};
+use drey_service::budgets::client::connect_deferred;
 use drey_service::{Backend, Budgets, Caller, Reload, Shards};
 use futures_lite::{AsyncRead, AsyncWrite};
 
@@ -179,7 +179,7 @@ async fn serve_protocols<B, S>(
         Ok((Protocol::Text, stream)) => {
             let _connected = backend.metrics().connect(metrics::Protocol::Redis);
             let client = connect_deferred(&budgets, deferred);
-            if let Err(error) = drey_redis::internal::serve_transport(backend, client, caller, Box::new(stream)).await {
+            if let Err(error) = drey_redis::serve_transport(backend, client, caller, Box::new(stream)).await {
                 tracing::debug!(%error, "a Redis connection failed");
             }
             return;

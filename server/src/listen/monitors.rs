@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drey_io::{Stream, runtime};
+use drey_node::{Stream, runtime};
 use drey_service::{Backend, Budgets, Caller, Shards, Socket};
 use futures_lite::future;
 

@@ -8,8 +8,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use drey_io::internal::ReadTime;
-use drey_redis::internal::Transport;
+use drey_node::runtime::stalls::ReadTime;
+use drey_redis::Transport;
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite};
 
 /// The first bytes of an HTTP/2 client (RFC 9113, section 3.4).
@@ -58,7 +58,7 @@ where
         }
     };
     let late = async {
-        drey_io::runtime::sleep(timeout).await;
+        drey_node::runtime::sleep(timeout).await;
         Err(io::Error::from(io::ErrorKind::TimedOut))
     };
     let protocol = futures_lite::future::or(reading, late).await?;

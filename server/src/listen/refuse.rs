@@ -5,9 +5,9 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 
-use drey_consul::internal::ConsulApi;
-use drey_io::{TooManyConnections, runtime};
-use drey_service::internal::HttpApi;
+use drey_consul::ConsulApi;
+use drey_node::{TooManyConnections, runtime};
+use drey_service::http_api::HttpApi;
 use drey_service::rpc::Format;
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, future};
 

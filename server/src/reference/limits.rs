@@ -4,9 +4,10 @@ use std::fmt::Write;
 
 use drey_core::system::access;
 use drey_core::{limits, small_limits};
-use drey_io::internal::MemoryPlan;
+use drey_node::memory::MemoryPlan;
+use drey_service::budgets::etcd_limits::EtcdLimits;
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
 use drey_service::budgets::settings::REQUEST_BYTES_MAX;
-use drey_service::internal::{EtcdLimits, USUAL_BYTES_MAX};
 use drey_service::text::numbers::{format_bytes, format_count};
 
 use Max::{Bytes, Count, OfMemory, Setting, Words};

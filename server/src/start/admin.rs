@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drey_core::operation::{Command, Operation};
 use drey_core::system::{Identity, SystemWrite};
-use drey_io::NodeHandle;
+use drey_node::NodeHandle;
 use drey_tls::hash_token;
 use futures_lite::future::block_on;
 

@@ -4,7 +4,7 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use drey_cli::StartArgs;
-use drey_io::Node;
+use drey_node::Node;
 use drey_service::logging;
 use futures_lite::future::block_on;
 
@@ -60,6 +60,6 @@ pub(super) fn announce(node: &Node, args: &StartArgs, scheme: &str) {
 /// A node that has joined, or that restarts in a cluster with identities, refuses all clients until
 /// it has caught up with the system group. If it knows of no identity, its first calls wait for that.
 fn admits_clients(node: &Node) -> bool {
-    let rules = drey_io::internal::access_rules(node);
+    let rules = drey_node::node::instruments::access_rules(node);
     rules.knows_no_identity || (rules.is_certain && !rules.awaits_administrator)
 }

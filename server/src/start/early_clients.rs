@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use drey_io::Config;
+use drey_node::Config;
 use tokio::sync::SetOnce;
 
 /// The clients that connect during one start of a node. If the start fails, they are disconnected.

@@ -3,10 +3,9 @@
 use std::fs;
 use std::io::{self, Write};
 
-use drey_cli::Exit;
-use drey_cli::internal::Settings;
-use drey_io::internal::Fenced;
-use drey_io::{Config, Repair};
+use drey_cli::{Exit, Settings};
+use drey_node::files::identity::fence::Fenced;
+use drey_node::{Config, Repair};
 
 use super::{NodeFailure, remedy};
 
@@ -46,7 +45,7 @@ pub(super) fn check(config: &Config, args: &Settings) -> Result<(), NodeFailure>
 pub(super) fn record_option(args: &Settings) -> Result<(), String> {
     let path = args.data_dir.join(OPTION_FILE);
     let record_time = |mut file: fs::File| -> io::Result<()> {
-        write!(file, "{}", drey_io::runtime::now().wall_ms / 1_000)?;
+        write!(file, "{}", drey_node::runtime::now().wall_ms / 1_000)?;
         file.sync_all()
     };
     let recorded = match (args.rejoins, path.exists()) {

@@ -17,11 +17,10 @@ mod stopper;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use drey_cli::internal::{Settings, Startup};
-use drey_cli::{CommonArgs, Exit, Failure, StartArgs};
+use drey_cli::{CommonArgs, Exit, Failure, Settings, StartArgs, Startup};
 use drey_core::printable::printable;
-use drey_io::internal::{Fenced, remember_region};
-use drey_io::{
+use drey_node::files::identity::fence::{Fenced, remember_region};
+use drey_node::{
     AcceptedInvitation, Config, ConnectionHandler, EndError, JoinAttempt, JoinError, Node, NodeFiles, Repair,
     RepairAttempt, RepairError, StartError, directories, has_space_to_start, is_disk_space_low, quorum_loss,
 };
@@ -53,7 +52,7 @@ pub fn run(args: &StartArgs, common: &CommonArgs) -> Exit {
         Failure::new(Exit::Refused, "the node cannot run", why, "").report();
         return Exit::Refused;
     }
-    for warning in drey_cli::internal::stray_variables() {
+    for warning in drey_cli::stray_variables() {
         tracing::warn!("{warning}");
     }
     let exit = run_until_stopped(&args.clone().into(), common);
@@ -68,23 +67,23 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
         return report_refusal(&why, (Exit::Refused, "drey start, without --parent".to_owned()));
     }
     if let Some(bytes) = args.memory {
-        drey_io::set_memory_budget(bytes);
+        drey_node::set_memory_budget(bytes);
     }
     let budgets = Budgets::new(&args.budgets);
-    drey_service::internal::set_script_time_limit(&budgets, args.max_script_time);
+    drey_service::budgets::script_time::set_script_time_limit(&budgets, args.max_script_time);
     args.etcd_limits.apply_to(&budgets);
-    drey_service::internal::consul::set_datacenter(&budgets, &args.consul_datacenter);
-    drey_service::internal::set_judge_of_commands(&budgets, drey_redis::internal::allows_writes);
+    drey_service::keyspace::consul::set_datacenter(&budgets, &args.consul_datacenter);
+    drey_service::access::users::set_judge_of_commands(&budgets, drey_redis::allows_writes);
     args.access.apply_to(&budgets);
     if args.requires_tls13 {
-        drey_tls::internal::require_tls13();
+        drey_tls::require_tls13();
     }
     let Startup { mut config, admin_token } = match Startup::of(args, common) {
         Ok(startup) => startup,
         Err(failure) => return report(&failure),
     };
     if let Some(path) = &args.audit_log
-        && let Err(error) = drey_service::internal::audit_to(path, args.live.log_level.clone())
+        && let Err(error) = drey_service::logging::audit_file::audit_to(path, args.live.log_level.clone())
     {
         let why = format!("cannot open the audit log {}: {error}", path.display());
         return report_refusal(&why, (Exit::Refused, "another --audit-log".to_owned()));
@@ -118,7 +117,7 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
         };
         // A compaction that has failed deletes its files, so the disk may have space again by now.
         let is_low = is_disk_space_low(&config);
-        if failure.may_be_disk_full && (is_low || drey_io::internal::names_full_disk(&failure.why)) {
+        if failure.may_be_disk_full && (is_low || drey_node::files::io_errors::names_full_disk(&failure.why)) {
             // The full disk explains the failed writes. The files are in the same state as after a
             // power cut, so the node can start again. A start frees some space itself, and needs
             // far less than the reserve. A repair needs space for a second store.
@@ -187,19 +186,19 @@ fn run_node(
     let early_clients = EarlyClients::hold(&mut config);
     let node = start_node(config, args)?;
     let refused = |why: String| NodeFailure::other(why, (Exit::Refused, String::new()));
-    let _index_saver = drey_io::internal::IndexSaver::start(&node)
+    let _index_saver = drey_node::node::known_indexes::IndexSaver::start(&node)
         .map_err(|error| refused(format!("cannot start the thread that saves indexes: {error}")))?;
     fence::record_option(args).map_err(refused)?;
     let region = remember_region(&args.data_dir, args.region.as_deref()).map_err(|error| refused(error.to_string()))?;
     let has_region = region.is_some();
-    region.into_iter().for_each(|region| drey_service::internal::regions::set_region(&node, region));
+    region.into_iter().for_each(|region| drey_service::regions::set_region(&node, region));
     redis::start(&node, args).map_err(refused)?;
     let _listeners = ports::open(&node, args).map_err(refused)?;
     let _shipping = drey_backup::Shipping::start(node.handle())
         .map_err(|error| refused(format!("cannot start the thread of backups: {error}")))?;
-    let _examiner = drey_service::internal::Examiner::start(node.handle())
+    let _examiner = drey_service::findings::Examiner::start(node.handle())
         .map_err(|error| refused(format!("cannot start the thread of findings: {error}")))?;
-    let _keeper = drey_service::internal::Keeper::start(node.handle())
+    let _keeper = drey_service::access::Keeper::start(node.handle())
         .map_err(|error| refused(format!("cannot start the thread of issuers and admissions: {error}")))?;
     stopper.set_node(node.handle());
     reloader.set_node(Some(node.handle()));
@@ -209,7 +208,7 @@ fn run_node(
             tracing::error!(%error, "cannot create the first administrator");
         }
     }
-    if !has_region || drey_io::internal::await_first_round(&node) {
+    if !has_region || drey_node::peers::successors::await_first_round(&node) {
         early_clients.release();
         announce(&node, args, scheme);
     }

@@ -2,9 +2,9 @@
 
 use std::net::SocketAddr;
 
-use drey_cli::internal::Settings;
-use drey_io::Node;
-use drey_io::listener::{BindError, BoundListener, Listener};
+use drey_cli::Settings;
+use drey_node::Node;
+use drey_node::listener::{BindError, BoundListener, Listener};
 
 /// Returns their listeners. They have the host of `--listen`, because that decides whether the node serves
 /// clients without a token.
@@ -16,7 +16,7 @@ pub(super) fn open(node: &Node, args: &Settings) -> Result<Vec<Listener>, String
             BindError::AddressInUse(address) => format!("the address {address} is in use: choose another {option}"),
             error => error.to_string(),
         })?;
-        let listener = drey_io::internal::accept(bound, &node.handle());
+        let listener = drey_node::node::start::accept(bound, &node.handle());
         listeners.push(listener.map_err(|error| format!("cannot accept connections on {option}: {error}"))?);
     }
     Ok(listeners)

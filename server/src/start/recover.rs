@@ -5,8 +5,8 @@ use std::io::{self, IsTerminal, Write};
 
 use drey_cli::{Exit, StartArgs, describe_survivor};
 use drey_core::printable::printable;
-use drey_io::internal::Fenced;
-use drey_io::{Config, NodeFiles, RunningMember, StartError, Survivor, quorum_loss};
+use drey_node::files::identity::fence::Fenced;
+use drey_node::{Config, NodeFiles, RunningMember, StartError, Survivor, quorum_loss};
 
 use super::remedy;
 

@@ -1,8 +1,8 @@
 //! Starts what a node has for Redis clients.
 
-use drey_cli::internal::Settings;
-use drey_io::Node;
-use drey_redis::internal::{ExtraPort, FailoverSettings, attend};
+use drey_cli::Settings;
+use drey_node::Node;
+use drey_redis::{ExtraPort, FailoverSettings, attend};
 
 pub(super) fn start(node: &Node, args: &Settings) -> Result<(), String> {
     let args = args.failover.clone();

@@ -4,12 +4,11 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 
-use drey_cli::LiveArgs;
 use drey_cli::config::Origins;
-use drey_cli::internal::Settings;
+use drey_cli::{LiveArgs, Settings};
 use drey_core::Error;
-use drey_io::mailbox::reply;
-use drey_io::{LiveSettings, NodeHandle};
+use drey_node::mailbox::reply;
+use drey_node::{LiveSettings, NodeHandle};
 use drey_service::{Budgets, Change, logging};
 
 /// The most reloads that run or wait at the same time.
@@ -91,7 +90,7 @@ impl Reloader {
 /// Gives a node the settings that can change while it runs.
 fn apply(args: &Settings, node: &NodeHandle) {
     node.change(live_settings(&args.live));
-    drey_io::internal::set_leader_priority(node, args.leader_priority);
+    drey_node::node::instruments::set_leader_priority(node, args.leader_priority);
 }
 
 /// Converts the settings that can change to those of the node itself.

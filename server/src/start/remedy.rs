@@ -1,9 +1,9 @@
 //! Maps the errors of a node to exit codes and to the command that the user should try next.
 
 use drey_cli::{Exit, StartArgs};
-use drey_client::internal::Cause;
+use drey_client::Cause;
 use drey_core::RecoverError;
-use drey_io::{BindError, EndError, IdentityError, JoinError, LockError, RepairError, StartError};
+use drey_node::{BindError, EndError, IdentityError, JoinError, LockError, RepairError, StartError};
 use drey_tls::TlsError;
 
 const AGAIN: &str = "the same command again";
@@ -103,7 +103,7 @@ pub(super) fn for_repair_error(error: &RepairError, args: &StartArgs) -> (Exit, 
 
 /// Returns the next step if the cause lies around the node's files. A new member would not help then.
 fn after_remedy(reason: &str) -> Option<String> {
-    let remedy = drey_io::internal::remedy_in(reason)?;
+    let remedy = drey_node::files::io_errors::remedy_in(reason)?;
     Some(if reason.contains(remedy) { format!("{AGAIN} after that") } else { format!("{remedy}, then {AGAIN}") })
 }
 

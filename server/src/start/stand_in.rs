@@ -5,9 +5,9 @@
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
-use drey_cli::internal::Settings;
-use drey_io::listener::{BoundListener, Listener};
-use drey_io::{Config, Node};
+use drey_cli::Settings;
+use drey_node::listener::{BoundListener, Listener};
+use drey_node::{Config, Node};
 
 use crate::listen;
 
@@ -37,7 +37,7 @@ impl StandIn {
         let mut listeners = Vec::new();
         for port in args.further_ports().map(|(_, port)| port).chain([address.port()]) {
             let bound = BoundListener::bind(SocketAddr::new(address.ip(), port))?;
-            listeners.push(drey_io::internal::accept(bound, &node.handle())?);
+            listeners.push(drey_node::node::start::accept(bound, &node.handle())?);
         }
         Ok(Some(StandIn { _listeners: listeners, _node: node }))
     }

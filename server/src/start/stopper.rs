@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use drey_io::NodeHandle;
+use drey_node::NodeHandle;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -95,7 +95,7 @@ fn hand_over_and_stop(node: NodeHandle) {
     let stopping = node.clone();
     let stop = move || {
         drey_backup::flush_before_stop(&stopping);
-        drey_redis::internal::hand_over(&stopping);
+        drey_redis::hand_over(&stopping);
         stopping.begin_stop();
     };
     if std::thread::Builder::new().name("drey-hand-over".into()).spawn(stop).is_err() {

@@ -69,10 +69,10 @@ async fn new_files_are_private_and_replaced_ones_keep_their_mode_and_their_links
 
 #[tokio::test]
 async fn an_embedded_node_keeps_its_files_private() {
-    for engine in [drey_io::Engine::Lsm, drey_io::Engine::Btree] {
+    for engine in [drey_node::Engine::Lsm, drey_node::Engine::Btree] {
         let directory = tempfile::tempdir().unwrap();
         let data = directory.path().join("app/data");
-        let node = drey_io::Node::start(drey_io::Config { engine: Some(engine), ..drey_io::Config::new(&data) });
+        let node = drey_node::Node::start(drey_node::Config { engine: Some(engine), ..drey_node::Config::new(&data) });
         let node = node.await.unwrap();
         node.bucket("default").put("k", "v").await.unwrap();
         node.snapshot(None).await.unwrap();

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
-use drey_io::runtime::RuntimeKind;
+use drey_node::runtime::RuntimeKind;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::support::ports::reserve_address;

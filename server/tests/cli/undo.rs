@@ -1,7 +1,7 @@
 //! The past of a keyspace stays readable and revertible after a client of etcd's API has compacted it.
 
-use drey_io::transaction::{RangeRead, Transaction, TransactionOp, TransactionResult};
-use drey_io::{KeyRange, Version, block_on};
+use drey_node::transaction::{RangeRead, Transaction, TransactionOp, TransactionResult};
+use drey_node::{KeyRange, Version, block_on};
 use serde_json::{Value, json};
 
 use crate::support::command_line::{CommandResult, Home};

@@ -10,7 +10,7 @@ use drey_client::Client;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
-use drey_io::{Config, IdentityError, JoinError, Node, StartError};
+use drey_node::{Config, IdentityError, JoinError, Node, StartError};
 
 use crate::support::ports::reserve_address;
 use crate::support::processes::Cluster;
@@ -139,8 +139,9 @@ fn an_embedded_node_joins_a_cluster() {
         let group = group_of(&BucketName::DEFAULT, handle.groups());
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let get = ReadOp::Get { bucket: BucketName::DEFAULT, key: Key::new("k").unwrap() };
-            let answer = handle.read(group, ReadMode::Linearizable, get, 1_000).await;
+            let get = ReadOp::get(BucketName::DEFAULT, Key::new("k").unwrap());
+            let answer =
+                handle.call(drey_core::operation::Operation::Read(group, ReadMode::Linearizable, get), 1_000).await;
             if let Ok(Reply::Entry(Some(entry))) = &answer {
                 assert_eq!(entry.value, "v");
                 break;

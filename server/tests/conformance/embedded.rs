@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drey_core::Version;
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, Page, Reply};
-use drey_io::{Batch, DeleteOptions, DeleteRangeOptions, Error, NodeHandle, PutOptions, Read, Scan, Txn, block_on};
+use drey_node::{Batch, DeleteOptions, DeleteRangeOptions, Error, NodeHandle, PutOptions, Read, Scan, Txn, block_on};
 
 use super::model::Answer;
 use super::protocol::{Driver, Protocol};

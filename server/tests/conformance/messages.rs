@@ -146,7 +146,7 @@ fn to_op(op: BatchOp) -> proto::Op {
 }
 
 fn from_entry(entry: proto::Entry) -> Entry {
-    Entry { key: entry.key, value: entry.value, version: Version(entry.version), ttl_ms: entry.ttl_ms }
+    Entry::plain(entry.key, entry.value, Version(entry.version), entry.ttl_ms)
 }
 
 fn from_results(results: Vec<proto::OpResult>) -> Vec<OpResult> {

@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 
 use drey_core::Version;
 use drey_core::operation::{Condition, Reply};
-use drey_io::{BucketOptions, block_on};
+use drey_node::{BucketOptions, block_on};
 
 use model::{Answer, Model};
 use protocol::{Driver, entries_mut, seen_by, versions_mut};

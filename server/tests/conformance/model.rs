@@ -10,7 +10,7 @@ use drey_core::limits::{DELETE_STEP_KEYS_MAX, KEY_BYTES_MAX, TTL_MS_MAX, VALUE_B
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, BucketInfo, Condition, Entry, OpResult, Page, Reply};
 use drey_core::{GroupId, Version};
-use drey_io::BucketOptions;
+use drey_node::BucketOptions;
 
 use super::table::{CURRENT, Request};
 
@@ -253,7 +253,7 @@ impl Bucket {
     }
 
     fn set(&mut self, key: &Bytes, value: Bytes, ttl_ms: Option<u64>, version: Version) {
-        self.entries.insert(key.clone(), Entry { key: key.clone(), value, version, ttl_ms });
+        self.entries.insert(key.clone(), Entry::plain(key.clone(), value, version, ttl_ms));
     }
 
     fn within(&self, KeyRange { start, end }: &KeyRange) -> Result<Vec<Entry>, &'static str> {

@@ -227,5 +227,5 @@ fn bytes(value: Value) -> Option<Bytes> {
 }
 
 fn entry(key: &Bytes, value: Value) -> Option<Entry> {
-    bytes(value).map(|value| Entry { key: key.clone(), value, version: Version(0), ttl_ms: None })
+    bytes(value).map(|value| Entry::plain(key.clone(), value, Version(0), None))
 }

@@ -88,7 +88,7 @@ impl Rest {
                 let (version, ttl_ms) = (tag(&response), response.headers.get("drey-ttl-ms"));
                 let ttl_ms = ttl_ms.map(|ttl_ms| ttl_ms.parse().unwrap());
                 let value = successful(response)?.body.into();
-                Reply::Entry(Some(Entry { key: key.clone(), value, version, ttl_ms }))
+                Reply::Entry(Some(Entry::plain(key.clone(), value, version, ttl_ms)))
             }
             Request::GetMany(keys) => {
                 let keys: Vec<String> = keys.iter().map(|key| format!("key={}", encode(key))).collect();
@@ -265,7 +265,7 @@ fn operation(op: &BatchOp) -> Value {
 
 impl From<JsonEntry> for Entry {
     fn from(JsonEntry { key, value, version, ttl_ms }: JsonEntry) -> Entry {
-        Entry { key: key.0, value: value.0, version: Version(version), ttl_ms }
+        Entry::plain(key.0, value.0, Version(version), ttl_ms)
     }
 }
 

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drey_io::{Config, ConnectionHandler, Node, NodeHandle};
+use drey_node::{Config, ConnectionHandler, Node, NodeHandle};
 use drey_server::listen;
 use drey_service::{Budgets, Settings};
 

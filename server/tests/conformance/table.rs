@@ -5,7 +5,7 @@ use drey_core::Version;
 use drey_core::limits::{DELETE_STEP_KEYS_MAX, KEY_BYTES_MAX, TTL_MS_MAX, VALUE_BYTES_MAX};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Condition};
-use drey_io::BucketOptions;
+use drey_node::BucketOptions;
 
 /// The bucket that exists before the first row.
 pub(super) const FRUITS: &str = "fruits";

@@ -56,7 +56,7 @@ fn no_call_shows_or_changes_anything_outside_of_a_prefix() {
         ("GET /v1/agent/self", "", 200),
     ];
     rows.extend(without_bodies.map(|(call, rest, status)| (call, rest, String::new(), status)));
-    assert!(drey_consul::internal::call_names().all(|name| rows.iter().any(|row| row.0 == name)), "a call has no row");
+    assert!(drey_consul::call_names().all(|name| rows.iter().any(|row| row.0 == name)), "a call has no row");
     let state = || site.run("--token-file root scan consul").done().out;
     let before = state();
     for (call, rest, body, status) in rows {

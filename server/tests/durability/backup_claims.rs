@@ -138,7 +138,7 @@ fn identities_that_lag_behind_the_data_need_an_option() {
     home.write("root", token);
     let as_root = |cluster: &Cluster, line: &str| run(home, cluster, &format!("--token-file root {line}")).json();
     let latest_ms = |cluster: &Cluster| as_root(cluster, "backup status")["latest_ms"].as_u64().unwrap();
-    let created_ms = drey_io::runtime::now().wall_ms;
+    let created_ms = drey_node::runtime::now().wall_ms;
     until("the token is shipped", || (latest_ms(&cluster) > created_ms).then_some(()));
     // A file in the place of the system group's folder lets its puts fail.
     let system = objects(home, "/base-")[0].ancestors().nth(3).unwrap().join("group-0-of-1");

@@ -11,7 +11,7 @@ use drey_core::machine::keys::Generation;
 use drey_core::name::BucketName;
 use drey_core::placement::group_of;
 use drey_core::store::{Store, WriteSet};
-use drey_io::store::{BtreeOptions, BtreeStore, LsmOptions, LsmStore};
+use drey_node::store::{BtreeOptions, BtreeStore, LsmOptions, LsmStore};
 
 use crate::support::processes::Cluster;
 

@@ -181,7 +181,7 @@ fn requests_without_a_call_count_until_their_replies_are_received() {
 fn a_flood_of_status_calls_does_not_delay_others() {
     const IDLE: usize = 3_000;
     run(async {
-        drey_io::open_files::raise_limit();
+        drey_node::open_files::raise_limit();
         let (mut cluster, client) = start().await;
         let bucket = client.bucket("default");
         bucket.put("k", "v").await.unwrap();

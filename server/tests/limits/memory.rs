@@ -332,7 +332,7 @@ fn an_identity_leaves_connections_to_the_others() {
 
 #[test]
 fn a_burst_of_surplus_connections_keeps_no_other_identity_out() {
-    drey_io::open_files::raise_limit();
+    drey_node::open_files::raise_limit();
     let node = Node::start(&["--max-connections", "128"]);
     let _held: Vec<_> = (0..112).map(|_| node.redis(&node.greedy)).collect();
     let log_in = |token: &str| {
@@ -357,7 +357,7 @@ fn a_burst_of_surplus_connections_keeps_no_other_identity_out() {
 
 #[test]
 fn an_anonymous_client_that_is_allowed_gets_one_of_the_last_places() {
-    drey_io::open_files::raise_limit();
+    drey_node::open_files::raise_limit();
     let node = Node::start(&["--max-connections", "128", "--allow-anonymous"]);
     let _held: Vec<_> = (0..112).map(|_| node.redis(&node.greedy)).collect();
     let mut anonymous = Redis(BufReader::new(node.connect()));
@@ -371,7 +371,7 @@ fn an_anonymous_client_that_is_allowed_gets_one_of_the_last_places() {
 #[test]
 #[ignore = "long: .ci/full long-tests"]
 fn a_grpc_channel_without_calls_gets_one_of_the_last_places_later() {
-    drey_io::open_files::raise_limit();
+    drey_node::open_files::raise_limit();
     let node = Node::start(&["--max-connections", "128", "--allow-anonymous"]);
     let _held: Vec<_> = (0..112).map(|_| node.redis(&node.greedy)).collect();
     // The preface of HTTP/2 shows no identity, not even the anonymous one.

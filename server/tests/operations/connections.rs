@@ -13,7 +13,7 @@ use crate::support::processes::Cluster;
 
 /// Opens connections that send these bytes and nothing more.
 fn idle(address: &str, count: usize, first: &[u8]) -> Vec<TcpStream> {
-    drey_io::open_files::raise_limit();
+    drey_node::open_files::raise_limit();
     let connect = |_| {
         let mut stream = TcpStream::connect(address).unwrap();
         // The node may have closed the connection already.

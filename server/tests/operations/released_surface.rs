@@ -1,7 +1,7 @@
 //! Tests that nothing disappears that a release offered: commands, options, JSON fields, routes,
 //! protobuf fields, Redis commands, metrics and errors.
 //!
-//! The surface of a program is one line for each such thing. `tests/compat` has that of each
+//! The surface of a program is one line for each such thing. `tests/compat` has that of the last
 //! release, and its README says how to save the next one.
 
 use std::collections::BTreeSet;
@@ -109,12 +109,12 @@ fn everything_that_a_release_offered_is_still_there() {
         missing.extend(saved.lines().filter(|line| !present.contains(*line)).map(|line| format!("{name}: {line}")));
     }
     assert!(missing.is_empty(), "programs of earlier releases need these:\n{}", missing.join("\n"));
-    assert!(releases.len() >= 2, "{releases:?}");
+    assert!(!releases.is_empty(), "{releases:?}");
 }
 
 fn surface() -> Surface {
     let mut surface = Surface::new();
-    add_commands(&mut surface, "drey", &<drey_server::cli::Cli as clap::CommandFactory>::command());
+    add_commands(&mut surface, "drey", &<drey_cli::Cli as clap::CommandFactory>::command());
     add_protobuf(&mut surface, include_str!("../../proto/drey.proto"));
     add_metrics(&mut surface);
     surface.extend(drey_client::Code::ALL.map(|code| format!("error {code}")));

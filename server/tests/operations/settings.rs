@@ -27,7 +27,7 @@ fn origins(cli: Cli) -> Origins {
 fn outcome(options: &[String]) -> String {
     let Cli { common, command } = start(options);
     let Command::Start(args) = command else { panic!("it is drey start") };
-    let settings = drey_cli::internal::Settings::from(*args.clone());
+    let settings = drey_cli::Settings::from(*args.clone());
     let memory = settings.memory;
     let script_time = settings.max_script_time;
     let metrics_port = settings.metrics_port;

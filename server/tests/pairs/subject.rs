@@ -101,7 +101,7 @@ impl Subject {
 
     /// Does a step of an import from Redis.
     pub(super) fn replicate(&self, request: ReplicateRequest) -> Outcome<()> {
-        self.with_client(async |bucket| drey_client::internal::replicate(bucket, request).await.map(drop))
+        self.with_client(async |bucket| drey_client::replicate(bucket, request).await.map(drop))
     }
 
     /// Makes a call of gRPC.

@@ -5,9 +5,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use drey_io::{Config, ConnectionHandler, Engine, Node};
+use drey_node::{Config, ConnectionHandler, Engine, Node};
 use drey_server::listen;
-use drey_service::internal::{SCRIPT_TIME_MAX, set_script_time_limit};
+use drey_service::budgets::script_time::{SCRIPT_TIME_MAX, set_script_time_limit};
 use drey_service::{Budgets, Settings};
 use futures_lite::future::block_on;
 use tempfile::TempDir;

@@ -8,8 +8,8 @@ use std::time::Duration;
 use drey_core::operation::{BucketInfo, Entry, Operation, ReadOp, Reply};
 use drey_core::system::Members;
 use drey_core::{Error, Version};
-use drey_io::metrics::{ExecutorMetrics, Measured};
-use drey_io::{AccessRules, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness, runtime};
+use drey_node::metrics::{ExecutorMetrics, Measured};
+use drey_node::{AccessRules, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness, runtime};
 use drey_service::{Backend, Shards};
 
 /// A get of this key waits until its deadline.
@@ -117,7 +117,12 @@ impl Backend for Instrumented {
         self.shards.largest_buckets(status)
     }
 
-    async fn call(&self, operation: Operation, timeout_ms: u64) -> Result<Reply, Error> {
+    async fn request(
+        &self,
+        client: drey_node::ClientId,
+        operation: Operation,
+        timeout_ms: u64,
+    ) -> Result<Reply, Error> {
         let _waiting = Waiting::new(&self.controls);
         match &operation {
             Operation::Read(_, _, ReadOp::Get { key, .. }) => {
@@ -128,7 +133,7 @@ impl Backend for Instrumented {
                 }
                 if key == DEADLINE {
                     let value = timeout_ms.to_string().into();
-                    let entry = Entry { key: DEADLINE.into(), value, version: Version(1), ttl_ms: None };
+                    let entry = Entry::plain(DEADLINE.into(), value, Version(1), None);
                     return Ok(Reply::Entry(Some(entry)));
                 }
                 if let Some(number) = key.strip_prefix(FAILS) {
@@ -142,7 +147,7 @@ impl Backend for Instrumented {
             Operation::Read(_, _, ReadOp::ScanNext { .. }) => runtime::sleep(PAGE_DELAY).await,
             _ => {}
         }
-        self.shards.call(operation, timeout_ms).await
+        self.shards.request(client, operation, timeout_ms).await
     }
 
     fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>> {

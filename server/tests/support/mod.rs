@@ -6,7 +6,7 @@ pub(crate) mod fake;
 pub(crate) mod frames;
 pub(crate) mod http;
 pub(crate) mod instrumented;
-#[path = "../../../io/tests/ports.rs"]
+#[path = "../../../io/node/tests/ports.rs"]
 pub(crate) mod ports;
 pub(crate) mod processes;
 pub(crate) mod provider;

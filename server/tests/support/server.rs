@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use drey_client::proto::buckets_client::BucketsClient;
 use drey_client::proto::cluster_client::ClusterClient;
 use drey_client::proto::kv_client::KvClient;
-use drey_io::{Config, ConnectionHandler, Engine, Node};
+use drey_node::{Config, ConnectionHandler, Engine, Node};
 use drey_server::listen;
 use drey_service::{Budgets, Caller, Settings, Shards};
 use futures_lite::future::block_on;
@@ -84,7 +84,7 @@ impl Server {
     }
 
     /// Returns a bucket as the program that embeds this node sees it.
-    pub(crate) fn embedded_bucket(&self, name: &'static str) -> drey_io::Bucket {
+    pub(crate) fn embedded_bucket(&self, name: &'static str) -> drey_node::Bucket {
         self.node.as_ref().unwrap().bucket(name)
     }
 

@@ -8,7 +8,6 @@ use super::Violation;
 use crate::workloads::journal::{Appended, Event};
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::UNEXPECTED_ENTRY as STRANGE;
 
 /// The invariant that no acknowledged entry is missing.

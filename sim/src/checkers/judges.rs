@@ -24,7 +24,6 @@ const EXAMINED_EVERY: u64 = 64;
 const SEEN_CHARS_MAX: usize = 4_000;
 
 /// The judge of each group.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct Judges {
     by_group: SortedMap<GroupId, Judge>,

@@ -12,7 +12,6 @@ use super::Violation;
 use crate::checkers::history::{Call, History, ObjectId, Operation, Outcome, Slot, Step, ValueId};
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::UNWRITTEN_VALUE as NOWHERE;
 
 /// The invariant that local reads return only values that were written.

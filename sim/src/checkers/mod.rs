@@ -15,7 +15,6 @@ pub mod expiry;
 pub mod false_replies;
 pub mod history;
 pub mod journals;
-#[doc(hidden)]
 pub mod judges;
 pub(crate) mod keyspaces;
 pub mod leaders;

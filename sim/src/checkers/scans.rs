@@ -9,7 +9,6 @@ use super::Violation;
 use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::INVARIANT as LAW;
 
 /// The invariant that this file checks.

@@ -38,7 +38,6 @@ use crate::world::shared::Shared;
 use routed::LibraryClient;
 
 // The names of earlier releases.
-#[doc(hidden)]
 pub use self::{PendingRequest as Asked, WorkloadClient as Follower};
 pub use workload_clients::WorkloadClient;
 

@@ -11,7 +11,6 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 
 // The names of earlier releases.
-#[doc(hidden)]
 pub use self::{DiskLossOutcome as Aftermath, OperatorState as Doing};
 
 /// The operator adds no members beyond this number.

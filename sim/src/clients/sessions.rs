@@ -7,7 +7,6 @@ use drey_core::sorted::SortedMap;
 use drey_core::{Error, GroupId};
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::RetryableWrite as Repeatable;
 
 /// The most attempts of a write. After that, its outcome is unknown.

@@ -35,7 +35,6 @@ use crate::timeline::{Event, EventKind, Topic};
 use crate::world::shared::Shared;
 
 // The names of earlier releases.
-#[doc(hidden)]
 pub use self::{CrashKind as Death, CrashPoint as Behind, PlannedCrash as Doom};
 
 /// The id of the cluster.

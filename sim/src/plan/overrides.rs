@@ -10,7 +10,6 @@ use crate::plan::{Plan, TargetedFaultPlan};
 
 // The name of earlier releases.
 #[cfg(feature = "mutations")]
-#[doc(hidden)]
 pub use self::MutationGuard as Mutated;
 
 /// A part of a plan that `--without` removes.

@@ -4,7 +4,6 @@
 pub mod digest;
 #[cfg(feature = "mutations")]
 pub mod mutations;
-#[doc(hidden)]
 pub mod outcomes;
 pub mod planted_bugs;
 pub mod pool;

@@ -33,7 +33,6 @@ pub fn chosen(numbers: &[u8], count_max: Option<usize>) -> Vec<Mutation> {
 }
 
 /// Like [`all_found`] for all bugs, but only with their known seeds.
-#[doc(hidden)]
 pub fn all_regressions_found(threads: usize) -> bool {
     are_found(&all_bugs().collect::<Vec<_>>(), &[], threads)
 }

@@ -16,7 +16,6 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::INVARIANT as LAW;
 
 /// A value above the limit.

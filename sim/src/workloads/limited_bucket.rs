@@ -12,7 +12,6 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::INVARIANT as LAW;
 
 /// The invariant that this workload checks.

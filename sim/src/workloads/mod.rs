@@ -39,7 +39,6 @@ use crate::plan::Plan;
 use crate::workloads::keyspace::Keyspace;
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::ReplyOrigin as Place;
 
 /// The state of the world when a client sends a request or receives a reply.
@@ -122,7 +121,6 @@ pub trait Workload {
     fn next(&mut self, client: usize, context: &Context<'_>) -> Option<Request>;
 
     /// Like [`Workload::next`], for clients that aim at the state of the reference model.
-    #[doc(hidden)]
     fn next_with_judges(&mut self, client: usize, context: &Context<'_>, _judges: &Judges) -> Option<Request> {
         self.next(client, context)
     }
@@ -142,7 +140,6 @@ pub trait Workload {
     ) -> Result<(), Violation>;
 
     /// Tells before each answer how far the times of each group's past versions may have moved back.
-    #[doc(hidden)]
     fn see_clocks(&mut self, _fall_ms: &dyn Fn(drey_core::GroupId) -> u64) {}
 
     /// Says that the faults have ended. Its clients go on only as long as [`Workload::unserved`] has any.

@@ -22,7 +22,6 @@ use crate::rng::Rng;
 use crate::workloads::keyspace::Keyspace;
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::INVARIANT as LAW;
 
 /// The invariant that this workload checks.

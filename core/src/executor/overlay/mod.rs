@@ -160,7 +160,6 @@ impl Overlay {
 
     /// Returns the value and the time to live of a key, including the writes so far. The version is
     /// meaningful only for a key that was not written.
-    #[doc(hidden)]
     pub fn entry(&mut self, key: &Key) -> Result<Option<&Entry>, Unread> {
         self.check_rights(|rights| rights.knows(key.as_bytes()));
         // A key that was written is known, even if it was not read.
@@ -194,7 +193,6 @@ impl Overlay {
     ///
     /// An entry may expire before the round is applied. Comparing it would starve the task in a
     /// bucket whose keys expire all the time.
-    #[doc(hidden)]
     pub fn entries(&mut self, range: &KeyRange, limit: usize, keys_only: bool) -> Result<Vec<Entry>, Unread> {
         self.check_rights(|rights| rights.read.covers(range));
         let pending = self.pending.by_key.iter().map(|(key, pending)| (key, &pending.entry));

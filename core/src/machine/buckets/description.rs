@@ -16,7 +16,6 @@ use crate::store::Read;
 
 impl Machine {
     /// Returns what a backup needs of a bucket, apart from its keys.
-    #[doc(hidden)]
     pub fn state_and_functions(
         &self,
         reader: &dyn Read,

@@ -96,7 +96,6 @@ impl fmt::Display for LimitsChange {
 }
 
 impl Machine {
-    #[doc(hidden)]
     pub fn policy(&self, name: &BucketName) -> Option<&Policy> {
         self.buckets.policies.get(name)
     }

@@ -75,13 +75,10 @@ pub enum KeyspaceWrite {
         ids: Vec<u64>,
     },
     /// Like `Revoke`, but denied if the lease has a key outside of these.
-    #[doc(hidden)]
     RevokeWithin { id: u64, keys: KeySet },
     /// Like `Grant`, for a lease that is a session.
-    #[doc(hidden)]
     GrantSession { session: LockSession, ttl_ms: u64 },
     /// Like `Create`, with a history that keeps changes for this time, and gives them up earlier if it is full.
-    #[doc(hidden)]
     CreateYielding { created_ms: u64, keep_ms: u64 },
 }
 
@@ -118,13 +115,10 @@ pub enum KeyspaceRead {
         from: u64,
     },
     /// Returns `Sessions` with at most this one.
-    #[doc(hidden)]
     Session { id: u64 },
     /// Returns `Sessions`, in the order of ids.
-    #[doc(hidden)]
     Sessions { from: u64 },
     /// Returns `LastRemoval`.
-    #[doc(hidden)]
     LastRemoval { ranges: Vec<KeyRange>, until: Version },
 }
 
@@ -179,10 +173,8 @@ pub enum Outcome {
     /// Changes.
     Events(Events),
     /// A page of sessions, the id of the next one, and a number that changes whenever one begins or ends.
-    #[doc(hidden)]
     Sessions { sessions: Vec<LockSession>, next: Option<u64>, index: u64 },
     /// The version of the last removal after `first`, or 0. None: the search would take too long.
-    #[doc(hidden)]
     LastRemoval { version: Option<Version>, first: Version },
 }
 

@@ -166,7 +166,6 @@ impl Shard {
 
     /// Asks the executors to refuse the tasks of a [client](Task::client) that has left, so that they do not delay others.
     /// A task that has begun is not affected, and each task still gets its answer.
-    #[doc(hidden)]
     pub fn withdraw_tasks(&mut self, client: u64) {
         let mut withdrawals = Vec::new();
         for (&attempt, (call, awaits)) in self.execution.calls.sent.iter() {

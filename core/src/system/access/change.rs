@@ -402,7 +402,6 @@ impl Identities {
 
 impl Error {
     /// Returns the refusal to require credentials in a cluster without an administrator.
-    #[doc(hidden)]
     pub fn no_administrator() -> Error {
         Error::Refused(
             "the first one must be an administrator with a token that does not expire, since from then on nobody else \

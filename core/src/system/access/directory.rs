@@ -61,7 +61,6 @@ impl Identities {
     }
 }
 
-#[doc(hidden)]
 impl Identities {
     /// Returns whether there is any record.
     pub fn has_any(&self) -> bool {
@@ -302,7 +301,6 @@ impl Identities {
 
 impl Error {
     /// Returns the refusal of a new identity whose name is taken.
-    #[doc(hidden)]
     pub fn identity_exists(name: &str) -> Error {
         Error::Refused(format!("{name} exists already: revoke it first, or choose another name"))
     }

@@ -93,7 +93,6 @@ impl AccessChange {
 impl Identities {
     /// Returns the time since which a user has had its present grants. A user of an issuer is not stored, and has the
     /// issuer's name before a colon.
-    #[doc(hidden)]
     pub fn granted_ms(&self, user: &User) -> u64 {
         let issuer = user.name.split_once(':').map(|(issuer, _)| Grantee::Issuer(issuer.to_owned()));
         let roles = user.roles.iter().cloned().map(Grantee::Role);

@@ -91,7 +91,6 @@ impl Outbox {
 
     /// Like [`Outbox::up`], for a caller that passes on the receiver's acknowledgements, checks the link regularly,
     /// and takes frames with [`Outbox::take_at`].
-    #[doc(hidden)]
     pub fn up_with_flow_control(&mut self, link: u64, format: u16) {
         self.up(link, format);
         let has_window = format >= FORMAT_WITH_FLOW_CONTROL && !ExtraMutation::HeartbeatsWaitBehindData.is_on();
@@ -114,32 +113,27 @@ impl Outbox {
     }
 
     /// Returns whether a message waits in a flow.
-    #[doc(hidden)]
     pub fn has_fragments(&self) -> bool {
         !self.flows.is_empty()
     }
 
     /// Returns whether a message has left in fragments since the last call, which shows a link under heavy load.
-    #[doc(hidden)]
     pub fn take_sign_of_load(&mut self) -> bool {
         std::mem::take(&mut self.has_sent_fragment)
     }
 
     /// Returns whether [`Outbox::take_at`] has anything to take.
-    #[doc(hidden)]
     pub fn is_due(&self) -> bool {
         !self.bytes.is_empty() || (!self.flows.is_empty() && self.room() > 0)
     }
 
     /// Takes the receiver's acknowledgement of all frames up to this one.
-    #[doc(hidden)]
     pub fn acknowledged(&mut self, sequence: u64, now_ms: u64) {
         self.window.iter_mut().for_each(|window| window.acknowledged(sequence, now_ms));
     }
 
     /// Returns whether the link still delivers, and adds an empty frame if that is in doubt. The caller does this once
     /// for each [`check_every_ms`](super::route::check_every_ms), and closes a link that does not deliver.
-    #[doc(hidden)]
     pub fn check(&mut self) -> bool {
         let liveness = self.window.as_mut().map(SendWindow::check);
         if liveness == Some(Liveness::Silent) && self.bytes.is_empty() {
@@ -150,7 +144,6 @@ impl Outbox {
 
     /// Adds an envelope to the last frame, or to a new one. Returns the frame's number on its link,
     /// and the encoded envelope.
-    #[doc(hidden)]
     pub fn add(&mut self, envelope: &Envelope) -> Result<(u64, &[u8]), SendError> {
         let is_chunk = matches!(envelope.body, Body::SnapshotChunk { .. });
         self.check_room(body::format(&envelope.body), self.bytes_max)?;
@@ -165,7 +158,6 @@ impl Outbox {
     }
 
     /// Like [`Outbox::add`]. A large forwarded write is encoded only when its fragments are taken.
-    #[doc(hidden)]
     pub fn add_owned(&mut self, envelope: Envelope) -> Result<(), SendError> {
         let is_readable =
             |command: &Command| self.link.is_some_and(|(_, format)| format >= FORMAT_WITH_BOUNDS.max(command.format()));
@@ -277,7 +269,6 @@ impl Outbox {
     }
 
     /// Like [`Outbox::take`]. With flow control, it takes only what the window has room for.
-    #[doc(hidden)]
     pub fn take_at(&mut self, now_ms: u64, out: &mut Vec<u8>) {
         self.take_from_flows();
         self.close();

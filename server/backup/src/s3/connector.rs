@@ -1,6 +1,6 @@
 //! Makes the HTTP clients of object_store, with the TLS that drey uses for all other products.
 
-use drey_tls::internal::{ForeignTls, OptionNames};
+use drey_tls::{ForeignTls, OptionNames};
 use object_store::client::{HttpClient, HttpConnector};
 use object_store::{ClientConfigKey, ClientOptions};
 

@@ -6,8 +6,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use drey_core::sorted::SortedMap;
-use drey_tls::CertificateFiles;
-use drey_tls::internal::ForeignTls;
+use drey_tls::{CertificateFiles, ForeignTls};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
 

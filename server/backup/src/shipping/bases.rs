@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use drey_core::shipping::{Manifest, ObjectError};
 use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, Term};
-use drey_io::internal::LedGroup;
+use drey_node::backup::LedGroup;
 
 use super::job::{IDLE, Job, RETRY};
 use crate::locked;

@@ -7,7 +7,8 @@ use std::fs;
 use std::time::{Duration, Instant};
 
 use drey_core::shipping::{ObjectError, Objects};
-use drey_io::internal::{epoch, hear_signed_fence, members, signed_fence};
+use drey_node::node::instruments::{epoch, members};
+use drey_node::node::signed_fence::{hear_signed_fence, signed_fence};
 
 use super::job::Job;
 use super::origin;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::shipping::{Message, ObjectError, Segment};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
-use drey_io::NodeHandle;
-use drey_io::internal::members;
+use drey_node::NodeHandle;
+use drey_node::node::instruments::members;
 
 use super::job::Job;
 use super::logs::{LOG_THREADS, thread_of};

@@ -14,8 +14,10 @@ use drey_core::shipping::{
 use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_core::{GroupId, Term};
-use drey_io::NodeHandle;
-use drey_io::internal::{LedGroup, MemoryPlan, members};
+use drey_node::NodeHandle;
+use drey_node::backup::LedGroup;
+use drey_node::memory::MemoryPlan;
+use drey_node::node::instruments::members;
 
 use super::leader::LedReplica;
 use super::logs::LOG_THREADS;

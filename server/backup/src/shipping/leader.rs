@@ -2,7 +2,7 @@
 
 use drey_core::shipping::{Base, Leader, Position, Tail};
 use drey_core::store::StoreError;
-use drey_io::internal::LedGroup;
+use drey_node::backup::LedGroup;
 
 use super::job::Job;
 

@@ -8,7 +8,8 @@ use drey_core::placement::SYSTEM_GROUP;
 use drey_core::shipping::{Message, ObjectError, Shipped, Wanted};
 use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, Term};
-use drey_io::internal::{LedGroup, members};
+use drey_node::backup::LedGroup;
+use drey_node::node::instruments::members;
 
 use super::job::{IDLE, Job, RETRY, RETRY_MAX, object_bytes};
 use crate::{locked, now_ms};

@@ -8,7 +8,8 @@ use drey_core::Term;
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::shipping::{Message, ObjectError, Progress, Published, Publisher, Writer};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
-use drey_io::internal::{LedGroup, members};
+use drey_node::backup::LedGroup;
+use drey_node::node::instruments::members;
 
 use super::fences::Fences;
 use super::job::{IDLE, Job, RETRY, RETRY_MAX};
@@ -114,7 +115,7 @@ impl Job {
                 root: self.root()?,
                 destination: &self.destination,
                 groups: &groups,
-                mono_ms: drey_io::runtime::now().mono_ms,
+                mono_ms: drey_node::runtime::now().mono_ms,
                 is_copy: !self.owns_fork() && node.data_directory().is_some_and(origin::is_copy),
                 is_last: members.iter().count() == 1 && node.shipped().is_stopping.load(Ordering::Relaxed),
                 is_upgraded: members.format() >= FORMAT_WITH_FORKS,

@@ -19,7 +19,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use drey_core::shipping::Progress;
-use drey_io::NodeHandle;
+use drey_node::NodeHandle;
 
 pub use flush::{flush, flush_before_stop};
 use job::Job;
@@ -58,7 +58,7 @@ fn run(node: &NodeHandle, stopped: &mpsc::Receiver<()>) {
     let mut job: Option<Arc<Job>> = None;
     let mut told = (Vec::new(), Instant::now());
     loop {
-        let destination = drey_io::internal::members(node).backup_destination();
+        let destination = drey_node::node::instruments::members(node).backup_destination();
         if let Some(ended) = job.take_if(|job| destination.as_ref() != Some(&job.destination)) {
             ended.stop();
             if destination.is_none() {

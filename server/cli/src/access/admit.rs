@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use drey_client::proto::AdmitRequest;
-use drey_tls::internal::admission_name_in;
+use drey_tls::admission_name_in;
 use serde_json::json;
 
 use crate::output::printable;

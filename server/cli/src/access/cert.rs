@@ -146,7 +146,7 @@ fn failed(error: &TlsError, next: &str) -> Failure {
 /// Writes the certificate and its key. Never overwrites an existing file, which may be in use.
 fn write(dir: &Path, name: &str, issued: &Issued) -> Result<(PathBuf, PathBuf), Failure> {
     let (certificate, key) = (dir.join(format!("{name}.crt")), dir.join(format!("{name}.key")));
-    drey_io::private_files::create_dir_all(dir).map_err(|error| unwritable(dir, &error))?;
+    drey_node::private_files::create_dir_all(dir).map_err(|error| unwritable(dir, &error))?;
     for path in [&certificate, &key] {
         if path.exists() {
             let what = format!("{} exists already", path.display());

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::{ArgGroup, Args, Subcommand};
 use drey_client::proto::{RevokeCertificateRequest, RotateTokenRequest, UpdateTokenRequest};
 use drey_service::text::duration;
-use drey_tls::internal::serial_and_name_in;
+use drey_tls::serial_and_name_in;
 use serde_json::json;
 
 use super::failed;

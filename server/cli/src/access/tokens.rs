@@ -5,11 +5,10 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use clap::{Args, Subcommand};
-use drey_client::Code;
-use drey_client::internal::Cause;
 use drey_client::proto::{CreateTokenRequest, Token, TokenSecret};
+use drey_client::{Cause, Code};
 use drey_core::system::access::KeyGrant;
-use drey_service::internal::users::UNCONFIRMED;
+use drey_service::access::users::UNCONFIRMED;
 use drey_service::text::duration;
 use serde::Serialize;
 

@@ -72,7 +72,7 @@ impl Contents {
                     buckets.extend(current.take().map(|(name, _)| (name, count)))
                 }
                 (part, Some((name, loader))) => {
-                    loader.load(part, drey_io::runtime::now().wall_ms).map_err(|error| ArchiveError::Damaged {
+                    loader.load(part, drey_node::runtime::now().wall_ms).map_err(|error| ArchiveError::Damaged {
                         at: reader.position(),
                         why: format!("a restore of bucket {name:?} would fail: {error}"),
                     })?;

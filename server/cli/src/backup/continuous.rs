@@ -9,7 +9,7 @@ use drey_backup::{Place, PublicKeys};
 use drey_client::Code;
 use drey_client::proto::{SetBackupRequest, SetBackupResponse, StatusResponse};
 use drey_core::limits::HISTORY_FOREVER_MS;
-use drey_io::private_files;
+use drey_node::private_files;
 use drey_service::json::backup::BackupView;
 use drey_service::text::duration;
 use drey_service::text::moment::{self, format_time};

@@ -50,7 +50,7 @@ pub struct RestoreArgs {
 pub(super) async fn restore(context: &mut Context, args: RestoreArgs) -> Result<(), Failure> {
     let RestoreArgs { file, options, selection, at, before } = args;
     let input = InputArgs { file, options };
-    let now_ms = drey_io::runtime::now().wall_ms;
+    let now_ms = drey_node::runtime::now().wall_ms;
     let at = match at.or(before.map(|version| Moment::Version(Version(version - 1)))) {
         None => At::Latest,
         Some(Moment::Version(version)) => At::Version(version),

@@ -121,7 +121,7 @@ pub(super) async fn save(context: &mut Context, args: SaveArgs) -> Result<(), Fa
 impl Target {
     /// Also returns the name of the archive. In a folder, that is the time.
     fn begin(path: &Path) -> Result<(Target, String), Failure> {
-        let now = moment::format_time(drey_io::runtime::now().wall_ms).replace(['-', ':', '.'], "");
+        let now = moment::format_time(drey_node::runtime::now().wall_ms).replace(['-', ':', '.'], "");
         let by_time = format!("{now}.drey");
         let mut path = match place_of_url(path)? {
             Some(place @ Place::S3 { .. }) => {

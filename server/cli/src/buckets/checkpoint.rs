@@ -6,7 +6,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use drey_io::private_files;
+use drey_node::private_files;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use drey_client::{Code, Scan, ScanStream};
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_rdb::payload::Payload;
 use drey_rdb::{Dialect, Error, FileWriter, ValueWriter};
 use drey_service::collections::part_of;

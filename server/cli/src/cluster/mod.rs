@@ -15,7 +15,6 @@ use drey_client::proto::{
     JoinRequest, Member, RemoveRequest, RemoveResponse, StatusResponse, TransferLeaderRequest, member::Role,
 };
 use drey_client::{Client, Code};
-use drey_service::json::former_names::WithFormerNames;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -314,7 +313,7 @@ pub(crate) async fn transfer(context: &mut Context, args: &TransferArgs) -> Resu
     };
     drop(spinner);
     if context.output.is_json() {
-        return Ok(context.output.json(&WithFormerNames(&Leads { id, name: &args.name, leader_count }))?);
+        return Ok(context.output.json(&Leads { id, name: &args.name, leader_count })?);
     }
     let groups = if leader_count == 1 { "group" } else { "groups" };
     Ok(context.output.line(&format!("{} leads {leader_count} {groups}", args.name))?)

@@ -2,9 +2,8 @@
 
 use drey_client::proto::{Finding, StatusResponse};
 use drey_core::sorted::{IndirectSort, SortedMap};
-use drey_service::internal::findings_of_cluster;
+use drey_service::findings::findings_of_cluster;
 use drey_service::json::copies::{CopyView, WithCopies};
-use drey_service::json::former_names::WithFormerNames;
 use drey_service::json::regions::RegionView;
 use drey_service::json::status::{ClusterView, GroupView, LimitView, MemberView, Metadata, cluster_view, node_view};
 use drey_service::text::duration;
@@ -30,7 +29,7 @@ pub(crate) async fn node(context: &mut Context) -> Result<(), Failure> {
     let status = status(context, "cannot show the node").await?;
     let node = WithCopies::of(node_view(&status), &status);
     if context.output.is_json() {
-        context.output.json(&WithFormerNames(&node))?;
+        context.output.json(&node)?;
         return Ok(());
     }
     let view = &node.view;
@@ -89,7 +88,7 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
         Verdict::of(&survey).with_findings(status.findings.iter().filter(fails).map(|it| &*it.kind).collect());
     let exit = verdict.exit;
     if context.output.is_json() {
-        context.output.json(&WithFormerNames(&Judged { verdict: &verdict, cluster: &cluster }))?;
+        context.output.json(&Judged { verdict: &verdict, cluster: &cluster })?;
         return Ok(exit);
     }
     context.output.line(&format!("{}: {}", verdict.health, verdict.verdict))?;

@@ -47,7 +47,7 @@ pub(super) fn rehearse(file: &ConfigFile, table: &Table, machine: Machine) -> Re
     // The secret in this process's variables is not part of the file.
     config.cluster_secret = common.secret.cluster_secret_file.map(SecretSource::File);
     config.join = args.join;
-    drey_io::internal::rehearse_start(&config, args.replace_lost).map_err(|error| error.to_string())
+    drey_node::node::rehearsal::rehearse_start(&config, args.replace_lost).map_err(|error| error.to_string())
 }
 
 /// Returns the options of `drey start --config FILE`, without any variables.

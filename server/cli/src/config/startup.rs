@@ -3,9 +3,9 @@
 
 use std::path::Path;
 
-use drey_io::internal::AuthSettings;
-use drey_io::runtime::{RuntimeChoice, RuntimeKind};
-use drey_io::{AnonymousClients, Config, FoundingMember};
+use drey_node::auth::process_settings::AuthSettings;
+use drey_node::runtime::{RuntimeChoice, RuntimeKind};
+use drey_node::{AnonymousClients, Config, FoundingMember};
 use drey_tls::ClusterSecret;
 
 use crate::options::settings::Settings;
@@ -106,9 +106,9 @@ fn node_config(args: &Settings, common: &CommonArgs) -> Config {
         non_voting: args.non_voting,
         log_dir: args.log_dir.clone(),
         engine: args.engine.map(|engine| match engine {
-            Engine::Lsm => drey_io::Engine::Lsm,
-            Engine::Btree => drey_io::Engine::Btree,
-            Engine::Memory => drey_io::Engine::Memory,
+            Engine::Lsm => drey_node::Engine::Lsm,
+            Engine::Btree => drey_node::Engine::Btree,
+            Engine::Memory => drey_node::Engine::Memory,
         }),
         runtime: match args.runtime {
             Runtime::Auto => RuntimeChoice::Auto,

@@ -40,7 +40,6 @@ fn add_known(command: &Command, known: &mut SortedSet<String>) {
     for option in command.get_arguments() {
         let Some(variable) = option.get_env() else { continue };
         known.insert(variable.to_string_lossy().into_owned());
-        known.extend(option.get_all_aliases().unwrap_or_default().into_iter().map(variables::name));
     }
     command.get_subcommands().for_each(|command| add_known(command, known));
 }

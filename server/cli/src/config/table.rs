@@ -54,12 +54,9 @@ impl Table {
         start.get_arguments().filter(is_setting).map(move |arg| Setting { arg, start })
     }
 
-    /// Returns the setting with this key, or with a former name that its option still has.
+    /// Returns the setting with this key.
     pub fn find(&self, key: &str) -> Option<Setting<'_>> {
-        let is_named = |setting: &Setting<'_>| {
-            setting.key() == key || setting.arg.get_all_aliases().is_some_and(|aliases| aliases.contains(&key))
-        };
-        self.settings().find(is_named)
+        self.settings().find(|setting| setting.key() == key)
     }
 
     /// Returns the pairs of these settings that exclude each other.
@@ -75,6 +72,8 @@ impl Table {
 
     /// Returns the key that is most similar to an unknown one, which may be in a group.
     pub fn nearest(&self, unknown: &str) -> &str {
+        // The nearest key of this former one is `log-level`.
+        let unknown = if unknown == "log-lines" { "log-lines-per-minute" } else { unknown };
         let similarity = |key: &str| {
             let tails = unknown.match_indices('-').map(|(at, _)| &unknown[at + 1..]);
             let alike = std::iter::once(unknown).chain(tails).map(|name| strsim::normalized_levenshtein(name, key));
@@ -95,7 +94,7 @@ impl<'a> Setting<'a> {
         self.arg.get_id().as_str()
     }
 
-    /// Returns the environment variable that sets it now. It may have a former name.
+    /// Returns the environment variable that sets it now.
     pub fn variable(&self) -> Option<String> {
         variables::find_set(self.arg)
     }
@@ -193,5 +192,17 @@ pub(super) fn valid_values(error: &Error) -> String {
         Some(IntErrorKind::PosOverflow) => "the number is too large".to_owned(),
         Some(_) => "write a whole number".to_owned(),
         None => source.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_present_name_of_a_former_setting_is_suggested() {
+        let table = Table::new(crate::command());
+        let suggested = ["place-timeout", "scrub-every", "log-lines"].map(|former| table.nearest(former));
+        assert_eq!(suggested, ["join-timeout", "scrub-interval", "log-lines-per-minute"]);
     }
 }

@@ -27,15 +27,12 @@ fn prepare_one(arg: Arg) -> Arg {
 
 /// Returns the variable that sets this option now.
 pub fn find_set(arg: &Arg) -> Option<String> {
-    // A renamed option has its former name as an alias.
-    let former = arg.get_all_aliases().unwrap_or_default();
     // The table of settings has options without variables.
     let own = arg.get_env().map(|own| own.to_string_lossy().into_owned()).or_else(|| arg.get_long().map(name));
-    let mut names = own.into_iter().chain(former.into_iter().map(name));
     let is_set = |name: &String| env::var_os(name).is_some_and(|value| !value.is_empty());
     let is_usable = || env::var(RUST_LOG).is_ok_and(|levels| Levels::parse(&levels).is_ok());
     let of_others = || (arg.get_id() == "log_level" && is_usable()).then(|| RUST_LOG.to_owned());
-    names.find(is_set).or_else(of_others)
+    own.filter(is_set).or_else(of_others)
 }
 
 /// Returns the name of the variable for an option.

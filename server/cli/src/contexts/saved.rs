@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use drey_io::private_files;
+use drey_node::private_files;
 use serde::{Deserialize, Serialize};
 
 use crate::Failure;

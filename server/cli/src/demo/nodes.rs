@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use drey_io::private_files;
+use drey_node::private_files;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// The number of nodes.

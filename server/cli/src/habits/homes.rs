@@ -1,7 +1,6 @@
 //! The buckets in which the clients of other stores keep their keys, unless their identity has another home.
 
-use drey_service::internal::consul;
-use drey_service::keyspace;
+use drey_service::keyspace::{self, consul};
 
 use crate::Context;
 use crate::output::note::Note;

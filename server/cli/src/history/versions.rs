@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use drey_client::proto::event::Kind;
-use drey_client::proto::{Entry, KeyVersion, Moment, moment::At};
+use drey_client::proto::moment::At;
+use drey_client::proto::{Entry, KeyVersion, Moment};
 use drey_client::{Code, ReadMode};
-use drey_service::internal::kubernetes::Object;
+use drey_service::kubernetes::Object;
 use drey_service::text::moment::format_time;
 use serde::Serialize;
 

@@ -5,9 +5,8 @@ use std::os::unix::ffi::OsStringExt;
 
 use bytes::Bytes;
 use clap::Args;
-use drey_client::internal::Cause;
 use drey_client::proto::{Condition, DeleteRangeRequest, DeleteRequest, KeyRange};
-use drey_client::{Code, Error};
+use drey_client::{Cause, Code, Error};
 use drey_service::json::JsonBytes;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;

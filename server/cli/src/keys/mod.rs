@@ -23,9 +23,9 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drey_client::proto::{Condition, Entry, ExpireRequest, KeyFacts, Moment, PutRequest};
 use drey_client::{Code, ReadMode};
-use drey_service::internal::JsonFacts;
-use drey_service::internal::kubernetes::Object;
 use drey_service::json::JsonBytes;
+use drey_service::json::facts::JsonFacts;
+use drey_service::kubernetes::Object;
 use drey_service::text::duration;
 use serde::Serialize;
 

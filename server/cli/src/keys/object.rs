@@ -4,7 +4,7 @@ use std::io;
 
 use clap::Args;
 use drey_core::printable::printable;
-use drey_service::internal::kubernetes::{Object, Secrets, changes};
+use drey_service::kubernetes::{Object, Secrets, changes};
 use drey_service::text::numbers::format_quantity;
 
 use crate::output::Output;

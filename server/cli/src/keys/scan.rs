@@ -72,7 +72,7 @@ pub(crate) struct SnapshotOption {
     ///
     /// A node drops a snapshot when it stops, or when the reader pauses for half a minute. With
     /// --consistent=false, the other keys then come from a newer snapshot.
-    #[arg(long, alias = "single-view", value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1)]
+    #[arg(long, value_name = "BOOL", action = ArgAction::Set, num_args = 0..=1)]
     #[arg(require_equals = true, default_value_t = true, default_missing_value = "true", hide_possible_values = true)]
     pub(crate) consistent: bool,
 }

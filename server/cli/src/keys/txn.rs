@@ -9,7 +9,7 @@ use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
 use drey_core::{Error, Version};
-use drey_io::calls::requests;
+use drey_node::calls::requests;
 use drey_service::json::batches::{Txn, TxnResults};
 
 use super::key_path::implied_bucket;

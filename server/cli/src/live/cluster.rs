@@ -8,7 +8,7 @@ use std::time::Duration;
 use drey_client::proto::{ActivityStep, Finding, GroupStatus, Member, StatusResponse};
 use drey_client::{Client, Error};
 use drey_core::sorted::SortedMap;
-use drey_service::internal::findings_of_cluster;
+use drey_service::findings::findings_of_cluster;
 use tokio::sync::mpsc::Sender;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{MissedTickBehavior, interval};

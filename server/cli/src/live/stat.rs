@@ -129,7 +129,7 @@ impl StatArgs {
 }
 
 fn print(context: &mut Context, totals: &Totals, line: u64) -> Result<(), Failure> {
-    let at_ms = drey_io::runtime::now().wall_ms;
+    let at_ms = drey_node::runtime::now().wall_ms;
     let output = &mut context.output;
     if output.is_json() {
         output.json(&StatLine {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drey_core::log::DumpLine;
 use drey_core::recovery::salvage::Salvaged;
-use drey_io::{NodeFiles, SalvagedEntry, StartError};
+use drey_node::{NodeFiles, SalvagedEntry, StartError};
 use drey_service::json::JsonBytes;
 use drey_service::json::collections::JsonPart;
 use drey_service::text::numbers::format_bytes;

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
-use drey_io::{NodeFiles, StartError, SurvivingGroup, Survivor};
+use drey_node::{NodeFiles, StartError, SurvivingGroup, Survivor};
 use drey_service::text::numbers::format_quantity;
 use humantime::format_rfc3339_seconds;
 use serde::Serialize;

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 
-use drey_io::private_files;
+use drey_node::private_files;
 
 use crate::{Exit, Failure};
 

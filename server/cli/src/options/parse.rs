@@ -19,9 +19,10 @@ use crate::history::HistoryCommand;
 use crate::live::load::LoadCommand;
 use crate::manage::ManageCommand;
 use crate::output::note;
-use crate::version;
-use crate::{BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs};
-use drey_service::internal::finding_kinds;
+use crate::{
+    BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs, version,
+};
+use drey_service::findings::finding_kinds;
 
 /// The start of clap's own hint, which is replaced by a command to try.
 const HINT: &str = "For more information, try";

@@ -8,8 +8,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use drey_core::raft::LEADER_PRIORITY_DEFAULT;
-use drey_service::internal::consul::DEFAULT_DATACENTER;
-use drey_service::internal::{AccessSettings, EtcdLimits, SCRIPT_TIME_DEFAULT};
+use drey_service::access::AccessSettings;
+use drey_service::budgets::etcd_limits::EtcdLimits;
+use drey_service::budgets::script_time::SCRIPT_TIME_DEFAULT;
+use drey_service::keyspace::consul::DEFAULT_DATACENTER;
 
 use super::etcd_limits::{REQUEST_BYTES, TXN_OPS, parse_bytes, parse_ops};
 use super::failover::FailoverArgs;

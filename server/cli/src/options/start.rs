@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use clap::{Arg, Args, ValueEnum};
 use drey_core::raft::LEADER_PRIORITY_DEFAULT;
-use drey_io::MEMORY_BUDGET_MIN;
-use drey_service::internal::SCRIPT_TIME_MAX;
+use drey_node::MEMORY_BUDGET_MIN;
+use drey_service::budgets::script_time::SCRIPT_TIME_MAX;
 use drey_service::logging::{Levels, LogFormat};
 use drey_service::text::duration::Interval;
 
@@ -237,7 +237,7 @@ fn consul_datacenter_option() -> clap::Arg {
         .env("DREY_CONSUL_DATACENTER")
         .hide_env_values(true)
         .value_name("NAME")
-        .default_value(drey_service::internal::consul::DEFAULT_DATACENTER)
+        .default_value(drey_service::keyspace::consul::DEFAULT_DATACENTER)
         .value_parser(clap::builder::NonEmptyStringValueParser::new())
         .help("Datacenter of Consul's API; calls for any other are refused")
 }
@@ -276,14 +276,7 @@ pub struct LiveArgs {
     #[arg(long, env = "DREY_LOG_LEVEL", value_name = "LEVEL", default_value = "info", value_parser = Levels::parse, hide_env_values = true)]
     pub log_level: Levels,
     /// Maximum number of similar log lines per minute
-    #[arg(
-        long,
-        alias = "log-lines",
-        env = "DREY_LOG_LINES_PER_MINUTE",
-        value_name = "N",
-        default_value = "100",
-        hide_env_values = true
-    )]
+    #[arg(long, env = "DREY_LOG_LINES_PER_MINUTE", value_name = "N", default_value = "100", hide_env_values = true)]
     pub log_lines_per_minute: u64,
     /// Disk space that the node keeps free; 0 lets it fill the disk
     ///
@@ -295,10 +288,10 @@ pub struct LiveArgs {
     #[arg(long, env = "DREY_SNAPSHOT_RATE", value_name = "BYTES", default_value = "64MiB", value_parser = drey_service::text::size::parse_rate, hide_env_values = true)]
     pub snapshot_rate: u64,
     /// Time between two scrubs, which compare all replicas, such as 24h or 30m, or `never`
-    #[arg(long, alias = "scrub-every", env = "DREY_SCRUB_INTERVAL", value_name = "TIME", default_value = "24h", value_parser = drey_service::text::duration::parse_interval, hide_env_values = true)]
+    #[arg(long, env = "DREY_SCRUB_INTERVAL", value_name = "TIME", default_value = "24h", value_parser = drey_service::text::duration::parse_interval, hide_env_values = true)]
     pub scrub_interval: Interval,
     /// Time that the cluster waits for a new member to start
-    #[arg(long, alias = "place-timeout", env = "DREY_JOIN_TIMEOUT", value_name = "TIME", default_value = "10m", value_parser = parse_join_timeout, hide_env_values = true)]
+    #[arg(long, env = "DREY_JOIN_TIMEOUT", value_name = "TIME", default_value = "10m", value_parser = parse_join_timeout, hide_env_values = true)]
     pub join_timeout: Duration,
 }
 
@@ -409,13 +402,6 @@ mod tests {
         assert_eq!((args.listen.as_str(), args.data_dir.to_str()), ("127.0.0.1:9000", Some("drey-data")));
         assert_eq!((args.engine, args.shards, args.groups), (None, None, None));
         assert!(args.initial_members.is_empty());
-    }
-
-    #[test]
-    fn renamed_options_keep_their_former_names() {
-        let args = start("--place-timeout 3m --scrub-every never --log-lines 7").expect("they are aliases");
-        assert_eq!(args.live.join_timeout, Duration::from_secs(180));
-        assert_eq!((args.live.scrub_interval.0, args.live.log_lines_per_minute), (None, 7));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! What to try if a node cannot be reached, or does not let the client in.
 
-use drey_client::internal::Cause;
+use drey_client::Cause;
 
 /// Returns what to try after a connection of any protocol failed for this reason.
 pub(crate) fn unreachable(why: &str) -> &'static str {

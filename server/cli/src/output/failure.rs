@@ -4,8 +4,7 @@ use std::fmt;
 use std::io;
 use std::process::ExitCode;
 
-use drey_client::internal::Cause;
-use drey_client::{Code, Error};
+use drey_client::{Cause, Code, Error};
 use drey_core::printable::printable;
 
 use super::advice;

@@ -63,7 +63,7 @@ impl Output {
 
     /// Prepares for printing a secret: if stdout is a file, other users lose their access to it.
     pub(crate) fn make_private(&self) {
-        drey_io::private_files::make_private(io::stdout());
+        drey_node::private_files::make_private(io::stdout());
     }
 
     /// Returns the number of columns of the terminal, if there is one that knows it.

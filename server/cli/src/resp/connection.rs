@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_client::internal::Cause;
+use drey_client::Cause;
 use redis_protocol::resp2::types::OwnedFrame;
 
 use super::{DATABASES, Stream, bucket_of_database};

@@ -4,7 +4,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use drey_io::private_files;
+use drey_node::private_files;
 use drey_service::text::words::split_words;
 use drey_tls::is_generated_token;
 use reedline::{FileBackedHistory, History, HistoryItem, HistoryItemId, HistorySessionId, SearchQuery};

@@ -55,7 +55,7 @@ fn summary(app: &App, area: Rect, buffer: &mut Buffer) {
     }
     let end = put_line(buffer, area, (area.x, area.y), &Line::from(spans));
     let (words, style) = health(app);
-    let clock = formats::clock(drey_io::runtime::now().wall_ms);
+    let clock = formats::clock(drey_node::runtime::now().wall_ms);
     let clock = Line::styled(format!("  {clock}"), QUIET);
     // A long summary of a finding is shortened, because a missing one would look like good health.
     let room = area.right().saturating_sub(end + 2 + clock.width() as u16);

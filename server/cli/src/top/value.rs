@@ -1,7 +1,7 @@
 //! Formats a value for the screen: as text, as JSON, as a hex dump, or as an object of Kubernetes.
 
 use drey_core::printable::printable;
-use drey_service::internal::kubernetes::{Object, Secrets};
+use drey_service::kubernetes::{Object, Secrets};
 use ratatui_core::text::Span;
 
 use super::json;

@@ -53,7 +53,6 @@ impl SnapshotWriter {
     }
 
     /// Returns the size of the database so far. The checksum is no part of it.
-    #[doc(hidden)]
     pub fn database_bytes(&self) -> u64 {
         self.pages() * PAGE_BYTES as u64
     }

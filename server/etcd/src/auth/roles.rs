@@ -78,7 +78,7 @@ pub(crate) async fn get(keyspace: Keyspace<'_>, RoleRequest { role, .. }: RoleRe
 pub(crate) async fn list(keyspace: Keyspace<'_>, _: EmptyRequest) -> Served<RolesResponse> {
     let administration = keyspace.call.administration().await?;
     let names = || administration.users().roles().map(|role| role.name.clone());
-    let roles = drey_service::internal::reserved_list(keyspace.call, names, String::len).await?;
+    let roles = drey_service::call::lists::reserved_list(keyspace.call, names, String::len).await?;
     Ok(RolesResponse { header: local_header(keyspace).await?, roles })
 }
 

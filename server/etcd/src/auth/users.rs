@@ -7,7 +7,7 @@ use drey_etcd_api::{
     EmptyRequest, GrantRoleRequest, HeaderResponse, NameRequest, PasswordRequest, RolesResponse, UserAddRequest,
     UsersResponse,
 };
-use drey_service::internal::users::{add_roles, new_etcd_user};
+use drey_service::access::users::{add_roles, new_etcd_user};
 use drey_service::keyspace::Keyspace;
 
 use super::{ROOT, change};
@@ -62,7 +62,7 @@ pub(crate) async fn get(keyspace: Keyspace<'_>, request: NameRequest) -> Served<
 pub(crate) async fn list(keyspace: Keyspace<'_>, _: EmptyRequest) -> Served<UsersResponse> {
     let administration = keyspace.call.administration().await?;
     let names = || administration.users().users().map(|user| user.name.clone());
-    let users = drey_service::internal::reserved_list(keyspace.call, names, String::len).await?;
+    let users = drey_service::call::lists::reserved_list(keyspace.call, names, String::len).await?;
     Ok(UsersResponse { header: local_header(keyspace).await?, users })
 }
 

@@ -18,7 +18,7 @@ use drey_core::operation::keyspace::Header;
 use drey_core::sorted::SortedMap;
 use drey_core::{Error, Version};
 use drey_etcd_api::{WatchCreateRequest, WatchRequest, WatchResponse};
-use drey_io::runtime::{self, Sleep};
+use drey_node::runtime::{self, Sleep};
 use drey_service::budgets::budget::Permit;
 use drey_service::keyspace::Batch;
 use drey_service::rpc::TIMEOUT_DEFAULT_MS;

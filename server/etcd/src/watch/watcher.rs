@@ -5,7 +5,7 @@ use std::rc::Rc;
 use drey_core::operation::keyspace::Event;
 use drey_core::{Error, Version};
 use drey_etcd_api::{self as api, EventType, FilterType, Header, WatchCreateRequest, WatchResponse};
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::keyspace::{self, Batch};
 use prost::Message;
 use tokio::sync::{Notify, Semaphore};

@@ -20,7 +20,7 @@ type Generator = fn(&Path) -> Result<()>;
 
 /// Each directory has only the files of its generator.
 const OUTPUTS: [(&str, Generator); 3] = [
-    ("server/client/src/generated", client::generate),
+    ("io/client/src/generated", client::generate),
     ("server/etcd/api/src/generated", etcd::generate),
     ("server/grpc/src/generated", server::generate),
 ];

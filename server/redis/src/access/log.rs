@@ -4,8 +4,8 @@ use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use drey_io::runtime;
-use drey_service::internal::programs::Denial;
+use drey_node::runtime;
+use drey_service::programs::Denial;
 
 use crate::value::Value;
 

@@ -8,7 +8,7 @@ mod keys;
 pub(crate) mod log;
 
 use drey_core::system::access::BucketRights;
-use drey_service::internal::programs::Denial;
+use drey_service::programs::Denial;
 
 use crate::commands::categories::CATEGORIES;
 use crate::commands::{Command, Invocation, is, is_unsupported};

@@ -8,7 +8,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
-use drey_io::internal::MemoryPlan;
+use drey_node::memory::MemoryPlan;
 
 use crate::shared_cache::SharedCache;
 

@@ -43,14 +43,14 @@ use drey_core::name::Key;
 use drey_core::operation::{BatchOp, Condition, Entry, OpResult};
 use drey_core::store::StoreError;
 use drey_service::Overlay;
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
 use drey_service::collections::Failure;
-use drey_service::internal::USUAL_BYTES_MAX;
 use drey_service::overlay::Unread;
 use rustc_hash::FxHashMap;
 
 use crate::refusal::Refusal;
 use crate::value::Value;
-pub(crate) use drey_service::internal::programs::Wait;
+pub(crate) use drey_service::programs::Wait;
 pub(crate) use invocation::{Invocation, invocation};
 pub(crate) use keys::{CopyOptions, type_of};
 pub(crate) use options::{integer, is};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
-use drey_io::runtime;
+use drey_node::runtime;
 
 use crate::refusal::Refusal;
 

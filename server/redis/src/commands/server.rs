@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use drey_io::runtime;
+use drey_node::runtime;
 
 use super::{Action, Command, Keys};
 use crate::value::Value;

@@ -8,11 +8,11 @@ use drey_core::name::BucketName;
 use drey_core::sorted::IndirectSort;
 use drey_core::system::Identities;
 use drey_core::system::access::{Privileges, RecordName, User};
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::Call;
-use drey_service::internal::acl::{self, Description};
-use drey_service::internal::checked_list;
-use drey_service::internal::programs::Denial;
+use drey_service::access::acl::{self, Description};
+use drey_service::call::lists::checked_list;
+use drey_service::programs::Denial;
 
 use super::session::authenticate;
 use crate::access;

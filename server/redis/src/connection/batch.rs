@@ -16,7 +16,8 @@ use drey_core::operation::{
     BatchOp, Command as CoreCommand, Condition, Entry, OpResult, ReadMode, Reply, Write, WriteId,
 };
 use drey_core::system::access::Buckets;
-use drey_service::internal::{kv, wrong_reply};
+use drey_node::calls::wrong_reply;
+use drey_service::keys::kv;
 use drey_service::{Backend, Call, buckets};
 
 use super::operations;

@@ -12,9 +12,9 @@ use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::sorted::IndirectSort;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::Call;
-use drey_service::internal::records::{LIMIT_MAX, ServedCall, SlowCall, Visible};
+use drey_service::live::records::{LIMIT_MAX, ServedCall, SlowCall, Visible};
 
 use super::output::Connection;
 use crate::access;

@@ -11,7 +11,7 @@ use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::small_limits::REPLY_BYTES_MAX;
 use drey_core::sorted::{SortedMap, SortedSet};
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::{Backend, Call};
 
 use crate::commands::{integer, is};

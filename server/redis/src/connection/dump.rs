@@ -15,10 +15,10 @@ use drey_core::Error;
 use drey_core::name::KeyRange;
 use drey_core::operation::{Entry, ReadMode};
 use drey_core::system::Permission;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_rdb::{Dialect, FileWriter, ValueWriter};
-use drey_service::internal::described::name_filled_buckets;
-use drey_service::internal::scan::scan_elements;
+use drey_service::keys::described::name_filled_buckets;
+use drey_service::keys::scan::scan_elements;
 use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use futures_lite::StreamExt;
 use tempfile::SpooledTempFile;
@@ -115,7 +115,7 @@ async fn write(
     dialect: Dialect,
 ) -> Result<Result<(File, u64), drey_rdb::Error>, Refusal> {
     let node = call.backend().node()?;
-    let directory = drey_io::internal::data_directory(node).unwrap_or_else(std::env::temp_dir);
+    let directory = drey_node::node::instruments::data_directory(node).unwrap_or_else(std::env::temp_dir);
     #[cfg(feature = "scripts")]
     let libraries = super::functions::of_all_databases(call).await?;
     #[cfg(not(feature = "scripts"))]
@@ -146,7 +146,7 @@ async fn write(
     }
     let is_empty = dump.as_ref().is_ok_and(|dump| dump.database.is_none());
     if is_empty {
-        let states = drey_io::calls::states::among(node, &databases).await?;
+        let states = drey_node::calls::states::among(node, &databases).await?;
         if let Some(state) = states.values().find(|state| state.import.is_some()) {
             let bucket = &state.info.name;
             return Err(Refusal::error(format_args!(

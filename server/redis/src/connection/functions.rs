@@ -9,11 +9,11 @@ use drey_core::small_limits::VALUE_BYTES_MAX;
 use drey_core::sorted::SortedMap;
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
-use drey_io::calls::functions;
-use drey_io::runtime;
+use drey_node::calls::functions;
+use drey_node::runtime;
 use drey_rdb::payload::{self, Payload};
 use drey_service::budgets::Resource;
-use drey_service::internal::script_time_limit;
+use drey_service::budgets::script_time::script_time_limit;
 use drey_service::{Backend, Call, TimeSlice};
 use prost::Message;
 

@@ -5,12 +5,11 @@ use std::fmt::Write;
 use drey_core::name::BucketName;
 use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
-use drey_io::NodeStatus;
-use drey_io::calls::states;
-use drey_service::Backend;
-use drey_service::internal::counts::{self, KeyCount};
+use drey_node::NodeStatus;
+use drey_node::calls::states;
+use drey_service::keys::counts::{self, KeyCount};
 use drey_service::pattern::Pattern;
-use drey_service::{Call, TimeSlice, buckets, status};
+use drey_service::{Backend, Call, TimeSlice, buckets, status};
 
 use super::clients::Counts;
 use crate::commands::{REDIS_VERSION, is};
@@ -98,7 +97,7 @@ fn describe(
     let port = address.and_then(|address| address.rsplit_once(':')).map_or("0", |(_, port)| port);
     let memory = node.memory_bytes;
     let (seconds, days) = (node.uptime_ms / 1_000, node.uptime_ms / 86_400_000);
-    let [user, system] = drey_io::metrics::cpu_times().map(|time| format!("{:.6}", time.as_secs_f64()));
+    let [user, system] = drey_node::metrics::cpu_times().map(|time| format!("{:.6}", time.as_secs_f64()));
     let memory_human = format!("{:.2}M", memory as f64 / f64::from(1 << 20));
     vec![
         section(

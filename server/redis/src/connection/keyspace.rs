@@ -5,11 +5,11 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::{BucketName, KeyRange};
-use drey_io::calls::requests::DeleteRange;
+use drey_node::calls::requests::DeleteRange;
 use drey_service::Call;
 use drey_service::budgets::Resource;
-use drey_service::internal::scan::{Scan, scan};
-use drey_service::internal::{counts, kv};
+use drey_service::keys::scan::{Scan, scan};
+use drey_service::keys::{counts, kv};
 use futures_lite::StreamExt;
 
 use crate::commands::cursors;

@@ -47,7 +47,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::budgets::Closed;
 use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TimeSlice};
 use futures_lite::future::{self, BoxedLocal};

@@ -9,8 +9,8 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Condition, Entry, ReadMode, WriteId};
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
-use drey_io::calls::requests;
-use drey_service::internal::{described, kv};
+use drey_node::calls::requests;
+use drey_service::keys::{described, kv};
 use drey_service::{Call, buckets};
 
 use super::batch;

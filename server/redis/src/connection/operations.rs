@@ -5,8 +5,8 @@ use drey_core::Error;
 use drey_core::collection::operation::{Answer, ITEMS_MAX, Operation, Origin, POPPED_BYTES_MAX, ProgramBuilder};
 use drey_core::executor::Task;
 use drey_core::system::Permission;
-use drey_service::internal::AuditedWrite;
-use drey_service::internal::programs::{Line, Pop, Program, Reply, Report};
+use drey_service::audit::AuditedWrite;
+use drey_service::programs::{Line, Pop, Program, Reply, Report};
 use drey_service::{Backend, Call};
 
 use super::batch::Batch;

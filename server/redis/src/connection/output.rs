@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use drey_core::Error;
-use drey_io::internal::ReadTime;
-use drey_io::runtime;
+use drey_node::runtime;
+use drey_node::runtime::stalls::ReadTime;
 use drey_service::budgets::{Held, Resource};
-use drey_service::internal::ABANDONED_AFTER;
+use drey_service::call::ABANDONED_AFTER;
 use drey_service::{AnyBackend, Call, Duplex, Outgoing, Socket};
 use futures_lite::{AsyncRead, AsyncWrite};
 

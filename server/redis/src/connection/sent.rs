@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
-use drey_service::internal::records::{Commands, printable_key};
+use drey_service::live::records::{Commands, printable_key};
 use drey_service::text::numbers::format_quantity;
 use drey_service::{Backend, Call};
 

@@ -10,8 +10,11 @@ use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::scheduler::cost::Cost;
 use drey_core::system::Permission;
 use drey_core::{Error, Version, small_limits};
-use drey_io::Extension;
-use drey_service::internal::{AuditedWrite, USUAL_BYTES_MAX, reserve_oversized, script_time_limit};
+use drey_node::Extension;
+use drey_service::audit::AuditedWrite;
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
+use drey_service::budgets::script_time::script_time_limit;
+use drey_service::call::decoding::reserve_oversized;
 use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 
@@ -24,7 +27,7 @@ use crate::interpreter::{extra_time, script};
 use crate::node_state::NodeState;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Published, Value};
-use drey_service::internal::programs::{Line, Program, Reply, Report, Watch};
+use drey_service::programs::{Line, Program, Reply, Report, Watch};
 
 /// A query runs on the thread of its connection, so its arguments and its reply are limited.
 const QUERY_ARGUMENTS_MAX: usize = 2_048;

@@ -8,8 +8,9 @@ use drey_core::Version;
 use drey_core::limits::{BATCH_BYTES_MAX, BATCH_OPS_MAX, GET_MANY_KEYS_MAX};
 use drey_core::name::{BucketName, Key};
 use drey_service::Client;
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
+use drey_service::budgets::transaction::TransactionMemory;
 use drey_service::budgets::{Held, Resource};
-use drey_service::internal::{TransactionMemory, USUAL_BYTES_MAX};
 
 use super::request::ARGUMENT_BYTES;
 use super::subscriptions;

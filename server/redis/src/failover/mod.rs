@@ -18,8 +18,9 @@ use std::time::{Duration, Instant};
 
 use drey_core::system::Vote;
 use drey_core::{Error, NodeId};
-use drey_io::NodeHandle;
-use drey_io::internal::{is_stalled, members, readiness, replicas, state_of};
+use drey_node::NodeHandle;
+use drey_node::node::instruments::{is_stalled, members, readiness, replicas};
+use drey_node::node::program_state::state_of;
 use drey_service::{Backend, Call};
 use futures_lite::future::block_on;
 use prost::Message;

@@ -11,7 +11,7 @@ use drey_core::name::BucketName;
 use drey_core::system::Permission;
 use drey_core::system::access::BucketRights;
 use drey_core::{Error, Version};
-use drey_io::metrics::Watching;
+use drey_node::metrics::Watching;
 use drey_service::budgets::budget::Permit;
 use drey_service::{Backend, Call};
 

@@ -21,9 +21,9 @@ use std::task::Waker;
 
 use drey_core::Error;
 use drey_core::name::BucketName;
-use drey_io::internal::MemoryPlan;
-use drey_io::mailbox::{ReplySender, Sender, mailbox, reply};
-use drey_io::runtime;
+use drey_node::mailbox::{ReplySender, Sender, mailbox, reply};
+use drey_node::memory::MemoryPlan;
+use drey_node::runtime;
 use drey_service::AnyBackend;
 use drey_service::budgets::budget::Budget;
 use futures_lite::future;

@@ -20,7 +20,7 @@ use drey_core::operation::Owner;
 use drey_core::small_limits::REPLY_BYTES_MAX;
 use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::access::Privileges;
-use drey_io::mailbox::{Mailbox, mailbox};
+use drey_node::mailbox::{Mailbox, mailbox};
 use drey_service::budgets::Held;
 use drey_service::pattern::{CompiledPattern, Pattern};
 

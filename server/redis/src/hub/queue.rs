@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
-use drey_io::mailbox::Sender;
+use drey_node::mailbox::Sender;
 use drey_service::budgets::Held;
 
 use super::Subscription;

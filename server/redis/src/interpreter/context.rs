@@ -10,8 +10,8 @@ use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::system::Permission;
 use drey_core::system::access::BucketRights;
-use drey_service::internal::SCRIPT_TIME_DEFAULT;
-use drey_service::internal::programs::Denial;
+use drey_service::budgets::script_time::SCRIPT_TIME_DEFAULT;
+use drey_service::programs::Denial;
 
 use super::time_limit;
 use crate::access;
@@ -46,7 +46,7 @@ pub(crate) struct Context {
 /// Fails if a command, a transaction or a script holds too much. Together with the copies of an oversized request,
 /// it may take a third of the node's memory.
 pub(super) fn check_memory(bytes: usize, request_bytes: usize) -> Result<(), Refusal> {
-    static BUDGET: LazyLock<u64> = LazyLock::new(drey_io::memory_budget);
+    static BUDGET: LazyLock<u64> = LazyLock::new(drey_node::memory_budget);
     let with_request_max = (*BUDGET / 3).max(64 << 20);
     let bytes_max = (*BUDGET / 12).clamp(256 << 20, 1 << 30).min(with_request_max.saturating_sub(request_bytes as u64));
     if bytes as u64 <= bytes_max {

@@ -38,7 +38,7 @@ use crate::hub::Hub;
 use crate::refusal::Refusal;
 use crate::value::{Protocol, Published, Value};
 pub(crate) use context::Context;
-use drey_service::internal::programs::{Line, Program, Reply, Report, Watch};
+use drey_service::programs::{Line, Program, Reply, Report, Watch};
 use script::Sources;
 use time_limit::TimeLimit;
 pub(crate) use time_limit::extra_time;

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use drey_core::Version;
 use drey_core::executor::{Overlay, TaskView};
-use drey_service::internal::programs::Pop;
+use drey_service::programs::Pop;
 
 use super::Context;
 use crate::commands::{Command, Stop, key};

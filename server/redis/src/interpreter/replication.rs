@@ -10,8 +10,8 @@ use drey_core::Error;
 use drey_core::executor::{Overlay, TaskView};
 use drey_core::limits::TTL_MS_MAX;
 use drey_core::operation::replication::Token;
-use drey_io::runtime;
-use drey_service::internal::programs::{Advance, Line, Report};
+use drey_node::runtime;
+use drey_service::programs::{Advance, Line, Report};
 
 use super::{Context, PENDING_BYTES_MAX, RUN_MAX, TimeLimit};
 use crate::commands::{Action, Command, Stop, integer, is};

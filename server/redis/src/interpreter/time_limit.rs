@@ -34,7 +34,7 @@ impl TimeLimit {
     pub(crate) fn check(self) -> Result<(), Error> {
         let took = self.began.elapsed();
         if took >= QUICK_MAX {
-            drey_io::lower_task_priority();
+            drey_node::lower_task_priority();
         }
         if took < self.max {
             return Ok(());

@@ -1,9 +1,10 @@
 //! The calls for batches and transactions.
 
-use drey_io::calls::requests::{self, BatchReply, TxnReply};
+use drey_node::calls::requests::{self, BatchReply, TxnReply};
 use drey_service::Call;
-use drey_service::internal::{consul, kv};
 use drey_service::json::batches::{Batch, BatchResults, Txn, TxnResults, result_bytes};
+use drey_service::keys::kv;
+use drey_service::keyspace::consul;
 
 use super::buckets::{BucketPath, IdempotencyHeader};
 use super::sessions::SessionQuery;

@@ -9,12 +9,13 @@ use drey_core::operation::BucketInfo;
 use drey_core::operation::bucket_state::BucketState;
 use drey_core::operation::replication::ImportInfo;
 use drey_core::{Error, Version};
+use drey_node::calls::protection;
 use drey_service::Call;
+use drey_service::access::bound_quotas;
 use drey_service::buckets::{self, BucketOptions};
-use drey_service::internal::described::{self, Described};
-use drey_service::internal::{bound_quotas, protection};
 use drey_service::json::history::History;
 use drey_service::json::values::TtlMs;
+use drey_service::keys::described::{self, Described};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize, de};
 

@@ -7,7 +7,6 @@ use drey_client::proto::StatusRequest;
 use drey_core::system::Members;
 use drey_core::{Error, GroupId, NodeId};
 use drey_service::json::copies::WithCopies;
-use drey_service::json::former_names::WithFormerNames;
 use drey_service::json::regions::RegionView;
 use drey_service::json::status::{ClusterView, MemberView, NodeView, cluster_view, node_view};
 use drey_service::members::{MemberRef, NewMember};
@@ -59,7 +58,7 @@ pub(crate) async fn node(
     input: Input<(), ViewQuery>,
 ) -> Result<Rendered<WithCopies<'static, NodeView<'static>>>, Refusal> {
     let status = status::of_member(call, input.query.into()).await?;
-    Ok(Rendered(json(&WithFormerNames(&WithCopies::of(node_view(&status), &status))), PhantomData))
+    Ok(Rendered(json(&WithCopies::of(node_view(&status), &status)), PhantomData))
 }
 
 pub(crate) async fn cluster(
@@ -71,7 +70,7 @@ pub(crate) async fn cluster(
     if !status.primary_region.is_empty() {
         cluster.regions = RegionView::all_of(&status, &status::of_others(call, &status).await);
     }
-    Ok(Rendered(json(&WithFormerNames(&cluster)), PhantomData))
+    Ok(Rendered(json(&cluster), PhantomData))
 }
 
 /// The members.
@@ -82,7 +81,7 @@ pub(crate) struct MemberList<'a> {
 
 pub(crate) async fn members(call: &Call, _: Input<()>) -> Result<Rendered<MemberList<'static>>, Refusal> {
     let status = status::of_member(call, StatusRequest::default()).await?;
-    Ok(Rendered(json(&WithFormerNames(&MemberList { members: cluster_view(&status).members })), PhantomData))
+    Ok(Rendered(json(&MemberList { members: cluster_view(&status).members }), PhantomData))
 }
 
 /// A running node that has no data, and its name in the cluster.

@@ -3,11 +3,11 @@
 use std::fmt;
 use std::num::NonZeroUsize;
 
-use drey_service::collections::Element;
-use drey_service::internal::{ElementEdit, edit_element};
+use drey_service::Call;
+use drey_service::collections::{self, Element};
+use drey_service::element_edit::{ElementEdit, edit_element};
 use drey_service::json::collections::JsonPart;
 use drey_service::json::values::{JsonData, JsonKey};
-use drey_service::{Call, collections};
 use schemars::JsonSchema;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};

@@ -6,10 +6,12 @@ use bytes::Bytes;
 use drey_client::proto::{FlaggedEntry, ScanFlagsRequest};
 use drey_core::operation::{self, ChangeKind, Entry};
 use drey_core::{Error, Version};
-use drey_service::internal::kubernetes::{Field, Object, Secrets};
-use drey_service::internal::scan::range;
-use drey_service::internal::{JsonFacts, consul, facts, kv};
+use drey_service::json::facts::JsonFacts;
 use drey_service::json::values::JsonData;
+use drey_service::keys::scan::range;
+use drey_service::keys::{facts, kv};
+use drey_service::keyspace::consul;
+use drey_service::kubernetes::{Field, Object, Secrets};
 use drey_service::{Call, history, large_json};
 use schemars::JsonSchema;
 use serde::de::IgnoredAny;
@@ -234,7 +236,7 @@ pub(crate) async fn object(
 ) -> Result<WithData<Json<Decoded>>, Refusal> {
     let value = value_of(call, &input).await?;
     let secrets = Secrets::shown_if(input.query.show_secrets);
-    drey_service::internal::charge_reply(call, value.len() * DECODING_COST)?;
+    drey_service::call::excess::charge_reply(call, value.len() * DECODING_COST)?;
     let object = large_json::process_any(value.len() * DECODING_COST, move || decode(&value, secrets)).await;
     let size =
         |object: &JsonObject| object.fields.iter().map(|field| field.line.len()).sum::<usize>() + object.text.len();

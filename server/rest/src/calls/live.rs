@@ -3,11 +3,11 @@
 use std::marker::PhantomData;
 
 use drey_client::proto::{ActivityRequest, CallsRequest, LargestKeysRequest, TailRequest};
-use drey_service::internal::{largest, records};
 use drey_service::json::calls::{CallsView, KeySizeView};
 use drey_service::json::live::{ActivityView, DetailedEvent, detailed_events};
 use drey_service::json::values::JsonData;
-use drey_service::live;
+use drey_service::keys::largest;
+use drey_service::live::{self, records};
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use futures_lite::StreamExt;
 use schemars::JsonSchema;

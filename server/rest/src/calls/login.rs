@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use drey_core::Error;
 use drey_service::{Call, Permissions};
-use drey_tls::internal::SplitSession;
+use drey_tls::SplitSession;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drey_service::Call;
-use drey_service::internal::probes::{self, Exclusions};
+use drey_service::status::probes::{self, Exclusions};
 use http::{HeaderValue, Response, header};
 use schemars::{JsonSchema, SchemaGenerator};
 use serde::{Deserialize, Serialize};

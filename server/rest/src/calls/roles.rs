@@ -2,7 +2,7 @@
 
 use drey_client::proto::{self, DeleteRoleRequest, ListRolesRequest, SetRoleRequest};
 use drey_service::Call;
-use drey_service::internal::roles;
+use drey_service::access::roles;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

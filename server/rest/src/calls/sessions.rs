@@ -4,9 +4,9 @@
 //! it would ignore a header and apply the write again.
 
 use drey_core::operation::WriteId;
-use drey_io::calls::requests::OpenSession;
+use drey_node::calls::requests::OpenSession;
 use drey_service::Call;
-use drey_service::internal::kv;
+use drey_service::keys::kv;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

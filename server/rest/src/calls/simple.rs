@@ -3,8 +3,8 @@
 use drey_core::name::BucketName;
 use drey_core::operation::ReadMode;
 use drey_service::Call;
-use drey_service::internal::kv;
 use drey_service::json::values::JsonData;
+use drey_service::keys::kv;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use drey_io::internal::RestoreReport;
-use drey_io::{RestoreOptions, Restored, Snapshot};
+use drey_node::backup::RestoreReport;
+use drey_node::{RestoreOptions, Restored, Snapshot};
 use drey_service::Call;
 use schemars::JsonSchema;
 use serde::de::{Error as _, MapAccess, Visitor};

@@ -4,7 +4,7 @@ use drey_client::proto::{
     self, CreateTokenRequest, ListTokensRequest, RevokeCertificateRequest, RotateTokenRequest, UpdateTokenRequest,
 };
 use drey_service::Call;
-use drey_service::internal::users;
+use drey_service::access::users;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

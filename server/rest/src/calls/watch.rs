@@ -2,11 +2,11 @@
 
 use drey_core::operation::{Change, ChangeKind, Changes};
 use drey_core::{Error, Version};
-use drey_io::calls::watch::Watch;
+use drey_node::calls::watch::Watch;
 use drey_service::Call;
-use drey_service::internal::scan::range;
-use drey_service::internal::watch::{sent_until, watch};
 use drey_service::json::values::{JsonData, JsonEntry};
+use drey_service::keys::scan::range;
+use drey_service::keys::watch::{sent_until, watch};
 use futures_lite::{StreamExt, stream};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

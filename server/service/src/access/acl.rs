@@ -10,7 +10,7 @@ use drey_core::name::{BucketName, KeyRange};
 use drey_core::system::access::{
     Buckets, Channels, KEY_GRANTS_MAX, KeyGrant, Level, Privileges, SECRETS_MAX, Secret, SecretKind, User,
 };
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_tls::{hash_token, is_generated_token};
 
 use super::passwords::{PASSWORD_BYTES_MAX, sha256_text};

@@ -4,7 +4,7 @@ use drey_core::Error;
 use drey_core::machine::settings::LimitsChange;
 use drey_core::name::BucketName;
 use drey_core::system::access::Record;
-use drey_io::calls::quotas;
+use drey_node::calls::quotas;
 
 use crate::{Call, buckets};
 

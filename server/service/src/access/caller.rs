@@ -15,9 +15,8 @@ use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Owner, ReadOp, Write};
 use drey_core::system::access::{BucketRights, KeyGrant, Privileges, User};
 use drey_core::system::{Grant, Permission};
-use drey_io::{AccessRules, Proof, Stream, runtime};
-use drey_tls::hash_token;
-use drey_tls::internal::Login;
+use drey_node::{AccessRules, Proof, Stream, runtime};
+use drey_tls::{Login, hash_token};
 use http::{HeaderMap, HeaderValue, header};
 
 use super::issuers::verification::{self, UNKNOWN_KEY};
@@ -162,13 +161,11 @@ impl Caller {
     }
 
     /// Returns the port that the caller has connected to, or 0.
-    #[doc(hidden)]
     pub fn local_port(&self) -> u16 {
         self.0.local_port.get()
     }
 
     /// Decides whether the caller's connection may stay open without a login.
-    #[doc(hidden)]
     pub fn set_guest(&self, is_guest: bool) {
         self.0.is_guest.set(is_guest);
     }
@@ -179,7 +176,6 @@ impl Caller {
     }
 
     /// Says that the caller's protocol checks each command against [`BucketRights::commands`].
-    #[doc(hidden)]
     pub fn set_checks_commands(&self) {
         self.0.checks_commands.set(true);
         self.0.cached_rights.take();

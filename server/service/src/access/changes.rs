@@ -10,8 +10,8 @@ use drey_core::operation::{Command, Operation, Reply, Write};
 use drey_core::system::access::AccessChange;
 use drey_core::system::{Identities, Members};
 use drey_core::wire::format::{FORMAT_WITH_HOMES, FORMAT_WITH_LOGOUTS};
-use drey_io::internal::LastUses;
-use drey_io::runtime;
+use drey_node::auth::last_uses::LastUses;
+use drey_node::runtime;
 use futures_lite::future;
 use futures_util::future::join_all;
 
@@ -28,14 +28,12 @@ const ACTION_CHARS_MAX: usize = 2_000;
 
 impl<B: Backend> Administration<'_, B> {
     /// Returns the members and users of the cluster, as a quorum has them.
-    #[doc(hidden)]
     pub async fn current_members(&self) -> Result<Arc<Members>, Error> {
         self.call().read_members().await
     }
 
     /// Stores the change that `plan` computes from the present users and roles. It runs again if another administrator
     /// has changed one of the same records meanwhile. `action` is for the audit log.
-    #[doc(hidden)]
     pub async fn change_access<T, E: From<Error>>(
         &self,
         action: &str,
@@ -91,7 +89,7 @@ impl<B: Backend> Administration<'_, B> {
             return;
         }
         let (uses, is_complete) = LastUses::of_members(node).await;
-        let verifies_certificates = drey_io::internal::verifies_certificates(node);
+        let verifies_certificates = drey_node::node::instruments::verifies_certificates(node);
         for user in of_etcd {
             let was_seen = uses.contains_key(&user.owner.number());
             let may_be_unseen = verifies_certificates && (user.secrets.is_empty() || !is_complete);
@@ -125,7 +123,7 @@ impl<B: Backend> Administration<'_, B> {
         let confirmed = self.wait_until_known(changes, patience).await;
         let mut unconfirmed = Vec::new();
         if is_first && let Ok(node) = self.call().backend().node() {
-            let members = drey_io::internal::members(node);
+            let members = drey_node::node::instruments::members(node);
             unconfirmed.extend(members.iter().map(|it| it.name.clone()).filter(|name| !confirmed.contains(name)));
         }
         if !unconfirmed.is_empty() {

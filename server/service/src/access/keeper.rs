@@ -8,9 +8,10 @@ use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Write};
 use drey_core::system::access::{AccessChange, Record};
 use drey_core::wire::format::FORMAT_WITH_HOMES;
-use drey_io::NodeHandle;
-use drey_io::calls::Ask;
-use drey_io::internal::{access_rules, members, unstored_admissions};
+use drey_node::NodeHandle;
+use drey_node::auth::admission::unstored_admissions;
+use drey_node::calls::Ask;
+use drey_node::node::instruments::{access_rules, members};
 use futures_lite::future::block_on;
 
 use super::issuers::refresh;

@@ -6,9 +6,8 @@ use std::sync::Arc;
 use drey_core::Error;
 use drey_core::system::access::{Logouts, Record, RecordName, Session, User};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
-use drey_io::{AccessRules, runtime};
-use drey_tls::hash_token;
-use drey_tls::internal::{Login, random_bytes};
+use drey_node::{AccessRules, runtime};
+use drey_tls::{Login, hash_token, random_bytes};
 
 use super::AccessSettings;
 use super::users::no_token;
@@ -38,7 +37,6 @@ pub(super) fn session_id(shown: &[u8]) -> u64 {
 
 impl Caller {
     /// Returns whether the request has shown a session of the dashboard, valid or not.
-    #[doc(hidden)]
     pub fn has_session(&self) -> bool {
         self.0.session_id.is_some()
     }
@@ -55,7 +53,6 @@ impl Caller {
     }
 }
 
-#[doc(hidden)]
 impl<B: Backend> Call<B> {
     /// Returns what a client of etcd's API sends from now on in place of a token.
     pub fn issue_login(&self, token: String) -> Result<String, Error> {

@@ -20,8 +20,8 @@ use drey_core::operation::Owner;
 use drey_core::sorted::SortedMap;
 use drey_core::system::TokenHash;
 use drey_core::system::access::{SecretKind, User};
-use drey_io::internal::state_of;
-use drey_io::runtime;
+use drey_node::node::program_state::state_of;
+use drey_node::runtime;
 use drey_tls::{derive_token, hash_token, is_generated_token};
 use futures_lite::future;
 use http::header::AUTHORIZATION;
@@ -68,7 +68,7 @@ struct Hashers(Semaphore);
 impl Default for Hashers {
     fn default() -> Hashers {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let affordable = (drey_io::memory_budget() / BUDGET_BYTES_PER_HASH) as usize;
+        let affordable = (drey_node::memory_budget() / BUDGET_BYTES_PER_HASH) as usize;
         Hashers(Semaphore::new(cores.min(affordable).clamp(1, HASHES_MAX)))
     }
 }
@@ -162,7 +162,6 @@ impl<B: Backend> Call<B> {
 
     /// Returns the token of an identity if the secret is its password. None leaves it to the caller to try the
     /// secret as a token.
-    #[doc(hidden)]
     pub async fn token_for(&self, name: &[u8], secret: &[u8]) -> Result<Option<String>, Error> {
         let rules = self.backend().access();
         let identities = rules.identities();
@@ -259,7 +258,6 @@ impl<B: Backend> Call<B> {
     }
 
     /// Returns the same call for the user that HTTP's `Basic` names, if the request has such a header.
-    #[doc(hidden)]
     pub async fn with_basic_login(&self, headers: &HeaderMap) -> Result<Option<Call<B>>, Error> {
         let shown = headers.get(AUTHORIZATION).filter(|_| self.has_identities());
         let Some(login) = shown.and_then(|shown| basic(shown.as_bytes())) else { return Ok(None) };

@@ -10,7 +10,7 @@ use drey_core::operation::bucket_state::BucketState;
 use drey_core::operation::{Moment, Operation, ReadMode, ReadOp};
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
-use drey_io::calls::requests::{self, Request, routed};
+use drey_node::calls::requests::{self, Request, routed};
 
 use super::rights::Rights;
 use crate::{Backend, Call, audit};
@@ -41,7 +41,6 @@ impl<B: Backend> Call<B> {
     }
 
     /// Fails if a moment is a past state that the caller may not read. None means any past state.
-    #[doc(hidden)]
     pub async fn may_read_state(&self, mode: ReadMode, bucket: &BucketName, at: Option<Moment>) -> Result<(), Error> {
         if at == Some(Moment::Now) || self.sees_history_since_ms(bucket)?.is_none() {
             return Ok(());

@@ -8,7 +8,7 @@ use drey_core::Error;
 use drey_core::operation::Operation;
 use drey_core::system::Permission;
 use drey_core::system::access::{BucketRights, Privileges, Secret, User};
-use drey_io::{AccessRules, runtime};
+use drey_node::{AccessRules, runtime};
 
 use drey_core::printable::printable;
 

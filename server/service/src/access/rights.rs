@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use drey_io::{AccessRules, Proof};
+use drey_node::{AccessRules, Proof};
 use drey_tls::hash_token;
 
 use super::caller::Caller;

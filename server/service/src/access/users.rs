@@ -17,10 +17,9 @@ use drey_core::system::access::{
 };
 use drey_core::system::{Identities, SystemWrite};
 use drey_core::wire::format::FORMAT_WITH_FORKS;
-use drey_io::internal::{LastUses, UseTimes};
-use drey_io::runtime;
-use drey_tls::internal::revocation_of;
-use drey_tls::{generate_token, hash_token};
+use drey_node::auth::last_uses::{LastUses, UseTimes};
+use drey_node::runtime;
+use drey_tls::{generate_token, hash_token, revocation_of};
 
 use super::acl;
 use super::homes::{self, HomeRequest};
@@ -66,7 +65,6 @@ pub fn add_roles(user: &mut User, roles: &[String]) {
 
 impl<B: Backend> Administration<'_, B> {
     /// Adds a random token or a password to a user, and returns the token.
-    #[doc(hidden)]
     pub async fn add_token(&self, user: &mut User, password: Option<&str>) -> Result<String, Error> {
         let token = match password {
             None => generate_token().map_err(no_token)?,

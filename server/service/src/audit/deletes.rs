@@ -6,7 +6,7 @@ use drey_core::operation::keyspace::Outcome;
 use drey_core::operation::{Branch, OpResult, Operation, Reply, TransactionResult, Write};
 use drey_core::printable::printable;
 use drey_core::{Error, Version};
-use drey_io::runtime;
+use drey_node::runtime;
 
 use super::{ADMINISTERED, ANONYMOUS};
 use crate::text::moment::format_time;
@@ -50,7 +50,8 @@ impl RangeDelete {
             }
         });
         let (range, rules) = (widest?, backend.access());
-        let is_alone = backend.node().is_ok_and(|node| drey_io::internal::members(node).iter().nth(1).is_none());
+        let is_alone =
+            backend.node().is_ok_and(|node| drey_node::node::instruments::members(node).iter().nth(1).is_none());
         Some(Box::new(RangeDelete {
             identity: caller.name(&rules),
             from: caller.address().to_string(),

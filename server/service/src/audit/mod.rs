@@ -15,7 +15,7 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::system::access::User;
-use drey_io::AccessRules;
+use drey_node::AccessRules;
 
 use crate::live::records::printable_key;
 use crate::logging::VALUE_CHARS_MAX;
@@ -89,7 +89,6 @@ pub(crate) fn login<B: Backend>(call: &Call<B>, name: Option<&[u8]>, outcome: &R
     }
 }
 
-#[doc(hidden)]
 impl<B: Backend> Call<B> {
     /// Logs that the caller begins to read a bucket in bulk.
     pub fn audit_export(&self, action: &str, bucket: &BucketName) {

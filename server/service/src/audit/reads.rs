@@ -2,14 +2,13 @@
 
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::Operation;
-use drey_io::metrics::label_of;
+use drey_node::metrics::label_of;
 
 use super::repeats::{self, Event};
 use super::{account_of, key_lines};
 use crate::access::AccessSettings;
 use crate::{Backend, Call};
 
-#[doc(hidden)]
 impl<B: Backend> Call<B> {
     /// Returns whether the reads of a bucket are logged.
     pub fn audits_reads(&self, bucket: &BucketName) -> bool {

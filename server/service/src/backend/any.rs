@@ -9,8 +9,8 @@ use drey_core::Error;
 use drey_core::executor::Task;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
-use drey_io::metrics::{ExecutorMetrics, Measured};
-use drey_io::{AccessRules, ClientId, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness};
+use drey_node::metrics::{ExecutorMetrics, Measured};
+use drey_node::{AccessRules, ClientId, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness};
 use futures_util::future::Either;
 
 use super::{Backend, Shards};

@@ -11,8 +11,8 @@ use drey_core::Error;
 use drey_core::executor::Task;
 use drey_core::operation::{BucketInfo, Operation, Reply};
 use drey_core::system::Members;
-use drey_io::metrics::{ExecutorMetrics, Measured};
-use drey_io::{AccessRules, ClientId, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness};
+use drey_node::metrics::{ExecutorMetrics, Measured};
+use drey_node::{AccessRules, ClientId, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness};
 
 use crate::Reload;
 pub use any::AnyBackend;
@@ -63,7 +63,6 @@ pub trait Backend: Clone + Unpin + 'static {
 
     /// Like [`Backend::execute`], for a task that only reads, and whose work is proportional to what it reads. Any replica
     /// can run it.
-    #[doc(hidden)]
     fn query(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {
         self.execute(task, timeout_ms)
     }

@@ -222,7 +222,6 @@ impl Limit {
     }
 
     /// Returns the option that would raise the limit.
-    #[doc(hidden)]
     pub fn option(&self) -> &'static str {
         if self.is_reduced.load(Ordering::Relaxed) { "--memory" } else { self.flag }
     }

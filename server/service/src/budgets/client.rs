@@ -9,8 +9,8 @@ use std::time::Duration;
 use drey_core::limits::{REPLY_BYTES_MAX, VIEWS_MAX};
 use drey_core::scheduler::cost::Cost;
 use drey_core::{Error, small_limits};
-use drey_io::admission::ConnectionClass;
-use drey_io::{Admission, ClientId, mailbox, runtime};
+use drey_node::admission::ConnectionClass;
+use drey_node::{Admission, ClientId, mailbox, runtime};
 use tokio::sync::Notify;
 
 use super::Budgets;
@@ -100,7 +100,7 @@ impl Client {
 
     pub(crate) fn id(&self) -> ClientId {
         match self.tenant() {
-            Tenant::Identity(owner) => drey_io::internal::client_of(owner, self.number),
+            Tenant::Identity(owner) => drey_node::read_pool::client_of(owner, self.number),
             Tenant::Everybody | Tenant::Strangers => ClientId::new(self.number),
         }
     }
@@ -366,7 +366,6 @@ impl Client {
     }
 
     /// Returns the reservation for a request that has turned out to need `bytes`. It has `arrived` so far.
-    #[doc(hidden)]
     pub async fn reserve_longer_request(
         &self,
         reserved: Option<Reserved>,

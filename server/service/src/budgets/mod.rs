@@ -20,15 +20,15 @@
 pub mod budget;
 pub mod client;
 mod counts;
-pub(crate) mod etcd_limits;
+pub mod etcd_limits;
 pub mod in_transit;
-pub(crate) mod reserve;
-pub(crate) mod script_time;
+pub mod reserve;
+pub mod script_time;
 pub mod settings;
 mod shares;
 #[cfg(test)]
 mod tests;
-pub(crate) mod transaction;
+pub mod transaction;
 mod turns;
 mod unfinished;
 
@@ -39,9 +39,9 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use drey_core::limits::{REQUESTS_PENDING_MAX, TASKS_PENDING_BYTES_MAX, WATCHES_WAITING_MAX};
 use drey_core::operation::LimitStatus;
 use drey_core::sorted::SortedMap;
-use drey_io::internal::MemoryPlan;
-use drey_io::mailbox::{ReplySender, reply};
-use drey_io::runtime;
+use drey_node::mailbox::{ReplySender, reply};
+use drey_node::memory::MemoryPlan;
+use drey_node::runtime;
 
 use budget::{Budget, Limit};
 use counts::Counts;
@@ -160,7 +160,7 @@ struct Connected {
 }
 
 impl Budgets {
-    /// Creates the budgets of a node, with nothing in use. They fit into [`drey_io::memory_budget`].
+    /// Creates the budgets of a node, with nothing in use. They fit into [`drey_node::memory_budget`].
     pub fn new(settings: &Settings) -> Arc<Budgets> {
         Budgets::within(settings, MemoryPlan::current())
     }
@@ -202,7 +202,7 @@ impl Budgets {
             (Resource::WaitingRequests, WAITING_MAX),
             (Resource::Watches, three_quarters(WATCHES_WAITING_MAX)),
             // The first client with an identity finds out the node's limit.
-            (Resource::Connections, drey_io::open_files::CLIENTS_DEFAULT as u64),
+            (Resource::Connections, drey_node::open_files::CLIENTS_DEFAULT as u64),
         ] {
             budgets.limit_of(resource).set_max(max);
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use drey_core::Error;
 use drey_core::scheduler::cost::Cost;
-use drey_io::runtime;
+use drey_node::runtime;
 
 use super::budget::{Budget, Limit, Permit};
 use super::client::Client;

@@ -1,7 +1,7 @@
 //! The limits for clients, as options of `drey start`.
 
 use clap::Args;
-use drey_io::internal::MemoryPlan;
+use drey_node::memory::MemoryPlan;
 
 use super::budget::Limit;
 use crate::text::size;

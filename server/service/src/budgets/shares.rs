@@ -242,7 +242,6 @@ impl Held {
 
     /// Like [`Held::grow`], up to the size of one request or transaction. That may be oversized, and exceed
     /// the limit.
-    #[doc(hidden)]
     pub fn grow_to(&mut self, bytes: usize) -> Result<(), Error> {
         let part = super::reserve::part_of(self.share.budgets.limit_of(self.resource).max(), bytes as u64);
         self.grow(part.saturating_sub(self.amount) as usize)

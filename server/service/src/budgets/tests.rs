@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drey_core::operation::Owner;
 use drey_core::system::Identity;
-use drey_io::internal::MemoryPlan;
-use drey_io::runtime;
+use drey_node::memory::MemoryPlan;
+use drey_node::runtime;
 use futures_lite::future::{block_on, poll_once};
 
 use super::client::SMALL_REPLY_BYTES_MAX;

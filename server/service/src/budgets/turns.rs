@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
 use drey_core::sorted::SortedMap;
-use drey_io::runtime;
+use drey_node::runtime;
 
 use super::Client;
 use super::shares::Tenant;
@@ -147,7 +147,7 @@ impl<F: Future> Future for InTurns<F> {
 #[cfg(test)]
 mod tests {
     use drey_core::operation::Owner;
-    use drey_io::runtime::{ExecutorConfig, RuntimeKind};
+    use drey_node::runtime::{ExecutorConfig, RuntimeKind};
 
     use super::*;
     use crate::{Budgets, Settings};

@@ -8,8 +8,8 @@ use drey_core::name::BucketName;
 use drey_core::operation::Operation;
 use drey_core::system::Permission;
 use drey_core::system::access::{BucketRights, Privileges};
-use drey_io::metrics::label_of;
-use drey_io::{OtherMember, runtime};
+use drey_node::metrics::label_of;
+use drey_node::{OtherMember, runtime};
 use http::{HeaderMap, HeaderValue, header};
 
 use super::Call;
@@ -23,11 +23,10 @@ const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 impl<B: Backend> Call<B> {
     /// Waits while a node that has just started asks a quorum whether its cluster still has no identities. The clients
     /// of such a cluster expect to be served at once, and few of them would try again.
-    #[doc(hidden)]
     pub async fn await_access_rules(&self) {
         let is_asking = || {
             let rules = self.backend.access();
-            let is_starting = |node| drey_io::internal::uptime(node) < CATCHES_UP_WITHIN;
+            let is_starting = |node| drey_node::node::instruments::uptime(node) < CATCHES_UP_WITHIN;
             !rules.is_certain && rules.knows_no_identity && self.backend.node().is_ok_and(is_starting)
         };
         while is_asking() {
@@ -83,11 +82,10 @@ impl<B: Backend> Call<B> {
     }
 
     /// Returns the addresses of this node and of the other members.
-    #[doc(hidden)]
     pub fn own_addresses(&self) -> Vec<String> {
         let mut addresses = AccessSettings::of(&self.client).map(|it| it.addresses.clone()).unwrap_or_default();
         if let Ok(node) = self.backend.node() {
-            addresses.extend(drey_io::internal::members(node).iter().map(|member| member.address.clone()));
+            addresses.extend(drey_node::node::instruments::members(node).iter().map(|member| member.address.clone()));
         }
         addresses
     }
@@ -117,21 +115,18 @@ impl<B: Backend> Call<B> {
     }
 
     /// Returns the caller's user with its roles, if it has one.
-    #[doc(hidden)]
     pub fn privileges(&self) -> Option<Arc<Privileges>> {
         let rules = self.backend.access();
         if rules.is_open() { None } else { self.caller.privileges(&rules) }
     }
 
     /// Returns the caller's rights in a bucket. None means that [`Call::may`] says all about them.
-    #[doc(hidden)]
     pub fn restrictions(&self, bucket: &BucketName) -> Option<Arc<BucketRights>> {
         let rules = self.backend.access();
         if rules.is_open() { None } else { self.caller.restrictions(&rules, bucket.as_str()) }
     }
 
     /// Like [`Call::require`], but also succeeds if the caller's restricted rights are enough.
-    #[doc(hidden)]
     pub fn require_or(
         &self,
         permission: Permission,
@@ -147,7 +142,6 @@ impl<B: Backend> Call<B> {
     }
 
     /// Fails if a bucket that the caller's first write would create has a bound quota, which the new bucket would lack.
-    #[doc(hidden)]
     pub fn may_create(&self, bucket: &BucketName) -> Result<(), Error> {
         let rules = self.backend.access();
         self.caller.may_change_quota(&rules, bucket).inspect_err(|error| {

@@ -2,9 +2,9 @@
 //! its reply.
 
 mod access;
-pub(crate) mod decoding;
-pub(crate) mod excess;
-pub(crate) mod lists;
+pub mod decoding;
+pub mod excess;
+pub mod lists;
 
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -15,9 +15,9 @@ use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::scheduler::cost::Cost;
 use drey_core::{Error, GroupId};
-use drey_io::calls::Ask;
-use drey_io::metrics::Started;
-use drey_io::{Invitation, InvitedMember, NodeStatus, mailbox, runtime};
+use drey_node::calls::Ask;
+use drey_node::metrics::Started;
+use drey_node::{Invitation, InvitedMember, NodeStatus, mailbox, runtime};
 
 use crate::audit::RangeDelete;
 use crate::budgets::Held;
@@ -169,7 +169,6 @@ impl<B: Backend> Call<B> {
     }
 
     /// Gives up the place of [`decoding`], in a call that may last.
-    #[doc(hidden)]
     pub fn release_items(&self) {
         self.oversized.take();
         self.decoded.take();

@@ -5,8 +5,9 @@ use std::time::SystemTime;
 use drey_client::proto::Finding;
 use drey_core::printable::printable;
 use drey_core::system::access::NAME_BYTES_MAX;
-use drey_io::NodeHandle;
-use drey_io::internal::{LastUses, members};
+use drey_node::NodeHandle;
+use drey_node::auth::last_uses::LastUses;
+use drey_node::node::instruments::members;
 
 use super::sample::Samples;
 use crate::text::numbers::format_quantity;

@@ -19,8 +19,9 @@ use std::time::Duration;
 use drey_client::proto::{Finding, StatusResponse};
 use drey_core::operation::bucket_state::Omission;
 use drey_core::sorted::IndirectSort;
-use drey_io::internal::{LastUses, state_of};
-use drey_io::{NodeHandle, runtime};
+use drey_node::auth::last_uses::LastUses;
+use drey_node::node::program_state::state_of;
+use drey_node::{NodeHandle, runtime};
 use futures_lite::future::block_on;
 
 pub use rules::finding_kinds;
@@ -60,7 +61,7 @@ impl Examiner {
                     locked(&omissions).clone_from(&sample.omissions);
                     samples.push(sample);
                     let found = rules::apply(&samples);
-                    drey_io::internal::set_disk_slow(
+                    drey_node::node::instruments::set_disk_slow(
                         &node,
                         found.iter().any(|finding| finding.kind == rules::SLOW_DISK),
                     );
@@ -101,7 +102,7 @@ fn replace(current: &mut Vec<Finding>, mut found: Vec<Finding>) {
 pub(crate) fn current(node: &NodeHandle) -> Vec<Finding> {
     let mut findings = locked(&state_of::<Findings>(node)).clone();
     // A script may check the cluster right after `drey backup to`, before the next sample.
-    if drey_io::internal::members(node).backup().is_some() {
+    if drey_node::node::instruments::members(node).backup().is_some() {
         findings.retain(|finding| finding.kind != rules::NO_BACKUP);
     }
     findings

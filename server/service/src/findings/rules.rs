@@ -12,7 +12,7 @@ use drey_core::operation::GroupStatus;
 use drey_core::operation::bucket_state::BucketState;
 use drey_core::sorted::IndirectSort;
 use drey_core::{GroupId, LogIndex, NodeId};
-use drey_io::Role;
+use drey_node::Role;
 
 use super::expiries::{certificate_ends, token_ends};
 use super::sample::{Sample, Samples};

@@ -11,11 +11,13 @@ use drey_core::operation::bucket_state::{BucketState, Omission};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::system::regions::Regions;
 use drey_core::{DiskSpaceLevel, Error, NodeId};
-use drey_io::calls::buckets::join_all;
-use drey_io::calls::states;
-use drey_io::internal::{LogProgress, Standby, certificate_end, log_progress};
-use drey_io::metrics::Durations;
-use drey_io::{NodeHandle, NodeStatus, runtime};
+use drey_node::calls::buckets::join_all;
+use drey_node::calls::states;
+use drey_node::metrics::Durations;
+use drey_node::metrics::log_writes::LogProgress;
+use drey_node::node::instruments::{certificate_end, log_progress};
+use drey_node::node::standby::Standby;
+use drey_node::{NodeHandle, NodeStatus, runtime};
 use drey_tls::Holder;
 
 use super::expiries::EndingToken;
@@ -82,19 +84,19 @@ impl Sample {
             log_syncs: measured.log_syncs,
             log_writes,
             round_trips: measured.round_trips,
-            relayed: drey_io::internal::relayed_members(node),
+            relayed: drey_node::node::instruments::relayed_members(node),
             copies: node.copies(),
-            regions: drey_io::internal::members(node).regions().clone(),
+            regions: drey_node::node::instruments::members(node).regions().clone(),
             standby: Standby::of(node),
-            indexes: drey_io::internal::indexes(node),
-            memory_budget_bytes: drey_io::memory_budget(),
+            indexes: drey_node::node::instruments::indexes(node),
+            memory_budget_bytes: drey_node::memory_budget(),
             certificate_end_ms: certificate_end(node).map(|end| since_1970(end).as_millis() as u64),
-            other_certificates: drey_io::internal::other_certificates(node),
+            other_certificates: drey_node::node::instruments::other_certificates(node),
             ending_tokens: EndingToken::all_of(node, now.wall_ms),
             failing_issuers: crate::access::issuers::refresh::failing_issuers(node),
-            waives_admissions: drey_io::internal::waives_admissions(node),
+            waives_admissions: drey_node::auth::admission::waives_admissions(node),
             backup: drey_backup::Status::of(node),
-            is_ready: drey_io::internal::readiness(node).cluster,
+            is_ready: drey_node::node::instruments::readiness(node).cluster,
             buckets,
             omissions,
             status,

@@ -5,8 +5,8 @@ use std::time::Duration;
 use drey_client::proto::{Finding, StatusResponse};
 use drey_core::operation::GroupStatus;
 use drey_core::{GroupId, LogIndex, ShardId, Term};
-use drey_io::internal::LogProgress;
-use drey_io::metrics::Histogram;
+use drey_node::metrics::Histogram;
+use drey_node::metrics::log_writes::LogProgress;
 
 use super::sample::{Sample, Samples};
 use super::{findings_of_cluster, rules};

@@ -10,7 +10,7 @@ use drey_core::machine::eviction::mark_default_ttls;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_core::{Error, Version};
-use drey_io::calls::requests::{self, Request};
+use drey_node::calls::requests::{self, Request};
 use schemars::JsonSchema;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
@@ -187,7 +187,6 @@ impl From<Compare> for (Key, Condition) {
     }
 }
 
-#[doc(hidden)]
 impl TryFrom<Batch> for requests::Batch {
     type Error = Error;
 
@@ -196,7 +195,6 @@ impl TryFrom<Batch> for requests::Batch {
     }
 }
 
-#[doc(hidden)]
 impl TryFrom<Txn> for requests::Txn {
     type Error = Error;
 

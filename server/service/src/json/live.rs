@@ -145,7 +145,6 @@ pub fn events(news: &TailResponse) -> impl Iterator<Item = EventView<'_>> {
 }
 
 /// An event with the fields that [`EventView`] cannot get, because programs may match it.
-#[doc(hidden)]
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "DetailedEvent")]
 pub struct DetailedEvent<'a> {
@@ -158,7 +157,6 @@ pub struct DetailedEvent<'a> {
 }
 
 /// Like [`events`], with the details of calls.
-#[doc(hidden)]
 pub fn detailed_events(news: &TailResponse) -> impl Iterator<Item = DetailedEvent<'_>> {
     let known = news.items.iter().filter_map(|item| item.item.as_ref());
     let calls = known.map(|item| if let Item::Call(call) = item { Some(call) } else { None });

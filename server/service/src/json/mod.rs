@@ -2,22 +2,18 @@
 //! suggest the nearest valid name.
 //!
 //! - [`values`] has keys, values and entries, and [`batches`] has batches and transactions;
-//! - [`status`] describes nodes and clusters, with [`copies`], [`scrub`] and [`former_names`];
+//! - [`status`] describes nodes and clusters, with [`copies`] and [`scrub`];
 //! - [`live`] has log lines, calls and activity.
 
 #![allow(missing_docs, reason = "the comments of these types are published in the API's description")]
 
-#[doc(hidden)]
 pub mod backup;
 pub mod batches;
-#[doc(hidden)]
 pub mod calls;
 pub mod collections;
 pub mod copies;
-pub(crate) mod facts;
-#[doc(hidden)]
+pub mod facts;
 pub mod findings;
-pub mod former_names;
 pub mod history;
 pub mod live;
 pub mod regions;

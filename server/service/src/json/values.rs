@@ -145,7 +145,6 @@ impl JsonEntry {
     }
 
     /// Like [`JsonEntry::new`], with the engine's type.
-    #[doc(hidden)]
     pub fn of(entry: drey_core::operation::Entry, has_value: bool) -> JsonEntry {
         let collection = entry.collection().map(|summary| Box::new(summary_message(summary).into()));
         JsonEntry {

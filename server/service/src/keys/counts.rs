@@ -9,8 +9,8 @@ use drey_core::limits::{BYTES_COUNTED_MAX, KEYS_COUNTED_MAX};
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::system::Permission;
-pub use drey_io::internal::KeyCount;
-use drey_io::internal::recent_count;
+pub use drey_node::node::key_counts::KeyCount;
+use drey_node::node::key_counts::recent_count;
 
 use super::scan;
 use crate::{Backend, Call};

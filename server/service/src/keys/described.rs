@@ -6,7 +6,7 @@ use drey_core::operation::bucket_state::BucketState;
 use drey_core::operation::{BucketInfo, ReadMode};
 use drey_core::system::Permission;
 use drey_core::wire::format::FORMAT_WITH_FORKS;
-use drey_io::calls::states::{self, States};
+use drey_node::calls::states::{self, States};
 
 use super::counts::{self, KeyCount};
 use crate::{Backend, Call, buckets, history};

@@ -9,7 +9,7 @@ use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::keyspace::Query;
 use drey_core::operation::keyspace::locks::Behavior;
 use drey_core::operation::{KeyValue, ReadMode, ReadOp, Reply};
-use drey_io::calls::requests::routed;
+use drey_node::calls::requests::routed;
 
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::keyspace::Keyspace;

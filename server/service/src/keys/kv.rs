@@ -4,7 +4,7 @@ use drey_core::Error;
 use drey_core::limits::GET_MANY_KEYS_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Entry, Operation, ReadMode, Reply, Write, WriteId};
-use drey_io::calls::requests::{self, Request, routed};
+use drey_node::calls::requests::{self, Request, routed};
 
 use crate::{Backend, Call};
 

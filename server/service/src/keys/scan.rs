@@ -15,8 +15,8 @@ use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{Moment, Operation, Page, ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
 use drey_core::{Error, GroupId, Version, ViewId};
-use drey_io::calls::requests::{self, FromReply, Request};
-use drey_io::runtime;
+use drey_node::calls::requests::{self, FromReply, Request};
+use drey_node::runtime;
 use futures_lite::{Stream, StreamExt};
 
 use crate::budgets::budget::Permit;

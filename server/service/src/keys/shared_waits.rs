@@ -10,7 +10,7 @@ use std::rc::{Rc, Weak};
 
 use drey_core::Error;
 use drey_core::operation::{Operation, Reply};
-use drey_io::{ClientId, runtime};
+use drey_node::{ClientId, runtime};
 use tokio::sync::Notify;
 
 use crate::{Backend, TIMEOUT_DEFAULT_MS};

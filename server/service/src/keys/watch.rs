@@ -10,9 +10,9 @@ use bytes::Bytes;
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{Changes, Operation, ReadOp, Reply};
 use drey_core::{Error, Version};
-use drey_io::calls::watch::{WAIT, Watch, Watcher};
-use drey_io::metrics::Watching;
-use drey_io::{ClientId, runtime};
+use drey_node::calls::watch::{WAIT, Watch, Watcher};
+use drey_node::metrics::Watching;
+use drey_node::{ClientId, runtime};
 use futures_lite::{Stream, stream};
 
 use super::shared_waits::{Operations, Wait};

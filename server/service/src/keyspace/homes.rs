@@ -7,8 +7,8 @@ use drey_core::Error;
 use drey_core::operation::{Command, Operation, ReadMode, Write};
 use drey_core::system::Permission;
 use drey_core::system::access::Level;
-use drey_io::ClientId;
-use drey_io::calls::states;
+use drey_node::ClientId;
+use drey_node::calls::states;
 
 use super::Keyspace;
 use crate::{Backend, audit};
@@ -16,7 +16,6 @@ use crate::{Backend, audit};
 /// The retention period of a home for etcd's API. Many clients never compact, and their history would fill a quota.
 const HISTORY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-#[doc(hidden)]
 impl Keyspace<'_> {
     /// Returns whether the bucket is the caller's home, and may still lack a history that the caller can begin. Any
     /// writer can do so in the bucket of a tenant, which is recognized by its bound quota. Elsewhere, it takes a stored

@@ -10,7 +10,7 @@ use drey_core::operation::keyspace::{Header, KeyspaceWrite, Lease, Outcome, Refu
 use drey_core::operation::{Transaction, TransactionOp};
 use drey_core::system::Permission;
 use drey_core::system::access::KeySet;
-use drey_io::calls::requests::{self, LeaseReply, LeasesReply};
+use drey_node::calls::requests::{self, LeaseReply, LeasesReply};
 
 use super::{Keyspace, wrong_outcome};
 

@@ -1,11 +1,11 @@
 //! The calls on [keyspaces](drey_core::operation::keyspace), which etcd's clients use.
 
-pub(crate) mod consul;
+pub mod consul;
 mod homes;
 mod leases;
 mod pages;
-pub(crate) mod parts;
-pub(crate) mod watch;
+pub mod parts;
+pub mod watch;
 
 use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, KeyRange};
@@ -15,9 +15,9 @@ use drey_core::placement::group_of;
 use drey_core::system::Permission;
 use drey_core::system::access::{ETCD_BUCKET, Privileges};
 use drey_core::{Error, GroupId, Version, small_limits};
-use drey_io::calls::Ask;
-use drey_io::calls::requests::{self, DescribedReply, FromReply, Request};
-use drey_io::{ClientId, runtime};
+use drey_node::calls::Ask;
+use drey_node::calls::requests::{self, DescribedReply, FromReply, Request};
+use drey_node::{ClientId, runtime};
 
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::large_json::ITEMS_ON_EXECUTOR_MAX;
@@ -57,7 +57,6 @@ pub fn own_name(call: &Call) -> Result<BucketName, Error> {
 }
 
 /// Returns the keyspace that these grants of a new identity imply.
-#[doc(hidden)]
 pub fn name_for(grants: &[drey_core::system::Grant]) -> &str {
     let names = grants.iter().map(|grant| grant.buckets.as_str()).filter(|name| !name.ends_with('*'));
     names.min_by_key(|name| *name != DEFAULT_NAME).unwrap_or(DEFAULT_NAME)
@@ -138,13 +137,11 @@ impl Keyspace<'_> {
     }
 
     /// Fails if a client has asked for a past version that it may not read.
-    #[doc(hidden)]
     pub async fn may_read_at(self, mode: ReadMode, at: Option<Version>) -> Result<(), Error> {
         self.call.may_read_state(mode, self.name, Some(at.map_or(Moment::Now, Moment::Version))).await
     }
 
     /// Fails if the caller may not watch a range.
-    #[doc(hidden)]
     pub fn may_watch(self, range: &KeyRange) -> Result<(), Error> {
         self.call.require_or(Permission::Read, self.name, "watch", |rights| rights.read.covers(range))
     }

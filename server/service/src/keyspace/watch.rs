@@ -6,7 +6,7 @@ use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::keyspace::{Event, EventsEnd, EventsRead, FIRST_VERSION, Header, KeyspaceRead, Outcome};
 use drey_core::operation::{Operation, ReadMode, Reply};
 use drey_core::{Error, Version};
-use drey_io::metrics::Watching;
+use drey_node::metrics::Watching;
 use futures_lite::future;
 
 use super::{Keyspace, outcome, wrong_outcome};
@@ -52,7 +52,6 @@ impl Keyspace<'_> {
     }
 
     /// Creates one of the many watchers of a stream. Only its memory is counted here.
-    #[doc(hidden)]
     pub fn watch_in_stream(self, range: KeyRange, from: Version, with_previous: bool) -> Result<Watcher, Error> {
         self.watcher(range, from, with_previous, 0)
     }
@@ -92,7 +91,6 @@ impl Watcher {
 
     /// Says that the client has chosen the first version. The watch ends as a compacted one if the caller may not see
     /// the events from there on.
-    #[doc(hidden)]
     pub fn check_start(&mut self) {
         self.has_unchecked_start = true;
     }

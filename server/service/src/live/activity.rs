@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use drey_client::proto::{self, ActivityRequest, ActivityResponse};
 use drey_core::Error;
-use drey_io::{ACTIVITY_STEP, ActivityStep};
+use drey_node::{ACTIVITY_STEP, ActivityStep};
 
 use crate::{Backend, Call};
 

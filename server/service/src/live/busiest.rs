@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drey_client::proto::{BusyClient, BusyKey};
-use drey_io::runtime;
+use drey_node::runtime;
 
 use super::calls::printable_key;
 

@@ -8,7 +8,7 @@ use drey_client::proto::ServedCall;
 use drey_core::name::BucketName;
 use drey_core::placement::{group_of, shard_of};
 use drey_core::printable::printable;
-use drey_io::runtime;
+use drey_node::runtime;
 
 use super::records::Records;
 use super::{CALLS_ARE_WATCHED, Subject, busiest, for_each_watcher, slowest};
@@ -167,7 +167,7 @@ impl<B: Backend> Call<B> {
         if !ended.subject.is_some_and(|subject| subject.is_write) {
             return 0;
         }
-        let shards = drey_io::internal::log_progress(node);
+        let shards = drey_node::node::instruments::log_progress(node);
         let shard = shard_of(group_of(bucket, node.groups()), shards.len() as u32);
         shards.get(shard.0 as usize).map_or(0, |shard| shard.last.min(ended.in_cluster).as_micros() as u64)
     }

@@ -15,7 +15,6 @@ mod busiest;
 mod calls;
 mod log_lines;
 mod monitor;
-#[doc(hidden)]
 pub mod records;
 mod slowest;
 mod subject;

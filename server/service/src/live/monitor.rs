@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drey_client::proto::{ServedCall, SlowCall};
-use drey_io::runtime;
+use drey_node::runtime;
 
 /// For how long calls are kept after the last question.
 const WANTED_MS: u64 = 3_000;

@@ -10,9 +10,9 @@ pub use drey_client::proto::{ServedCall, SlowCall};
 use drey_core::Error;
 use drey_core::sorted::{IndirectSort, SortedMap};
 use drey_core::system::{Grant, Permission};
-use drey_io::calls::buckets::join_all;
-use drey_io::internal::state_of;
-use drey_io::{NodeHandle, runtime};
+use drey_node::calls::buckets::join_all;
+use drey_node::node::program_state::state_of;
+use drey_node::{NodeHandle, runtime};
 use futures_lite::future;
 
 use super::busiest::Busiest;
@@ -69,7 +69,6 @@ impl Visible {
     }
 
     /// Like [`Visible::to`], but fails if there are none, because an empty list would pass for an idle cluster.
-    #[doc(hidden)]
     pub fn at_least_one(call: &Call, action: &str) -> Result<Visible, Error> {
         let visible = Visible::to(call)?;
         if visible.0.is_empty() {
@@ -143,7 +142,7 @@ async fn of_member(call: &Call, member: &str, wanted: &Visible) -> Result<CallsR
         return other.ask(|client| async move { client.calls(request).await }).await;
     }
     let node = call.backend().node()?;
-    let members = drey_io::internal::members(node);
+    let members = drey_node::node::instruments::members(node);
     let name = members.get(node.node_id()).map_or("", |own| &own.name);
     let records = Records::of(node);
     let own = CallsResponse {
@@ -160,7 +159,7 @@ async fn of_member(call: &Call, member: &str, wanted: &Visible) -> Result<CallsR
 }
 
 async fn of_all(call: &Call, wanted: &Visible) -> Result<CallsResponse, Error> {
-    let members = drey_io::internal::members(call.backend().node()?);
+    let members = drey_node::node::instruments::members(call.backend().node()?);
     let ask = async |name: &str| {
         let late = async {
             runtime::sleep(ANSWER_TIMEOUT).await;

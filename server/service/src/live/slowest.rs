@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drey_client::proto::{ServedCall, SlowCall};
-use drey_io::runtime;
+use drey_node::runtime;
 
 /// A faster call is not kept.
 pub const SLOW_CALL: Duration = Duration::from_millis(10);

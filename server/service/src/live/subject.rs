@@ -5,7 +5,7 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::key_uses::{Keys, UsesKeys};
 use drey_core::operation::keyspace::KeyspaceRead;
 use drey_core::operation::{Operation, ReadOp};
-use drey_io::metrics::{TASK_LABEL, label_of};
+use drey_node::metrics::{TASK_LABEL, label_of};
 
 /// The subject of an operation. Creating it copies no key.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use drey_client::proto::tail_item::Item as ProtoItem;
 use drey_client::proto::{self, LogField, TailItem, TailRequest, TailResponse};
 use drey_core::Error;
 use drey_core::name::BucketName;
-use drey_io::{OtherMember, runtime};
+use drey_node::{OtherMember, runtime};
 use futures_lite::{Stream, future, stream};
 use tracing::Level;
 

@@ -27,7 +27,6 @@ impl Commands for Alone {}
 
 impl<B: Backend> Call<B> {
     /// Begins a request. The operations of this call, and of the parts that it creates from now on, belong to it.
-    #[doc(hidden)]
     pub fn begin_request(&self) -> Instant {
         let trace = self.trace.get_or_init(Rc::default);
         trace.first.take();
@@ -38,7 +37,6 @@ impl<B: Backend> Call<B> {
     }
 
     /// Records the request that began at this time, and returns its duration.
-    #[doc(hidden)]
     pub fn end_request(&self, began: Instant, commands: &dyn Commands, has_failed: bool) -> Duration {
         let (took, Some(trace)) = (began.elapsed(), self.trace.get()) else { return began.elapsed() };
         let code = if has_failed { trace.error_code.get().unwrap_or("error") } else { "ok" };

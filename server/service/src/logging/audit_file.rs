@@ -33,7 +33,7 @@ struct RotatedFile {
 impl RotatedFile {
     fn open(path: &Path) -> io::Result<RotatedFile> {
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(path)?;
-        drey_io::private_files::make_private(&file);
+        drey_node::private_files::make_private(&file);
         let metadata = file.metadata()?;
         let id = (metadata.dev(), metadata.ino());
         Ok(RotatedFile { path: path.to_owned(), file, id, is_torn: false, is_failing: false })

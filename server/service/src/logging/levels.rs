@@ -13,8 +13,9 @@ const FORMS: &str = "write error, warn, info, debug, trace or off, or levels of 
 /// The prefix of the names of drey's own crates.
 const DREY_PREFIX: &str = "drey";
 
-/// The modules of `drey_server` whose events have the target of another crate.
-const MOVED_TARGETS: [(&str, &str); 5] = [
+/// The parts that operators name, and whose events have the target of another crate.
+const MOVED_TARGETS: [(&str, &str); 6] = [
+    ("drey_io", "drey_node"),
     ("drey_server::cli", "drey_cli"),
     ("drey_server::grpc", "drey_grpc"),
     ("drey_server::redis", "drey_redis"),
@@ -44,14 +45,16 @@ impl Levels {
         levels.ok().filter(|_| is_valid).map(Levels).ok_or_else(|| FORMS.to_owned())
     }
 
-    /// Returns the filter for events. A level for `drey_server`, or for a part of it, also applies
+    /// Returns the filter for events. A level for `drey_server` or `drey_io`, or for a part of them, also applies
     /// to the crate that has this part, unless that crate has a level of its own.
     pub(super) fn filter(&self) -> Targets {
         // A later level replaces an earlier one for the same target.
         let mut targets: Vec<_> = self.0.iter().collect();
         targets.indirect_sort_by_key(|(target, _)| target.len());
-        let moved =
-            targets.into_iter().filter(|(target, _)| target.starts_with("drey_server")).flat_map(|(target, level)| {
+        let moved = targets
+            .into_iter()
+            .filter(|(target, _)| target.starts_with("drey_server") || target.starts_with("drey_io"))
+            .flat_map(|(target, level)| {
                 MOVED_TARGETS.iter().filter_map(move |(module, moved)| {
                     let rest = if module.starts_with(target) { "" } else { target.strip_prefix(module)? };
                     Some((format!("{moved}{rest}"), level))
@@ -88,7 +91,10 @@ mod tests {
         assert!(!logs("info,drey_server::redis=debug", "drey_rest"));
         assert!(!logs("drey_server=debug,drey_server::redis=info", "drey_redis"));
         assert!(!logs("drey_server=debug,drey_redis=info", "drey_redis"));
-        assert!(!logs("info,drey_server=debug", "drey_io"));
+        assert!(!logs("info,drey_server=debug", "drey_node"));
+        assert!(
+            logs("info,drey_io=debug", "drey_node::shard") && !logs("info,drey_io::peers=debug", "drey_node::shard")
+        );
     }
 
     #[test]

@@ -16,7 +16,7 @@
 //! - [`levels`] decides which events are logged;
 //! - [`audit_file`] gives the audit log a file of its own.
 
-pub(crate) mod audit_file;
+pub mod audit_file;
 mod format;
 mod levels;
 mod limit;
@@ -76,7 +76,7 @@ pub fn start(levels: Levels, format: LogFormat, lines_max: u64) -> std::io::Resu
         reports.report();
         audit::report_repeats(false);
     })?;
-    let started = (!levels.filter().would_enable("drey_io::shard", &Level::DEBUG)).then(Instant::now);
+    let started = (!levels.filter().would_enable("drey_node::shard", &Level::DEBUG)).then(Instant::now);
     let (levels, handle) = reload::Layer::new(levels.filter());
     // `reload` fails if the embedding program's subscriber is in use.
     let change_levels = Box::new(move |levels: Levels| drop(handle.reload(levels.filter())));

@@ -64,7 +64,7 @@ impl LineQueue {
         let writer = Writer { stream, counts: Arc::clone(&counts), lost_reported: 0, report_loss };
         thread::Builder::new()
             .name("drey-log".to_owned())
-            .stack_size(drey_io::internal::SMALL_STACK_BYTES)
+            .stack_size(drey_node::threads::SMALL_STACK_BYTES)
             .spawn(move || writer.run(&items, report))?;
         Ok(LineQueue { sender, counts, lines_max })
     }

@@ -5,7 +5,7 @@
 //! `process_*` are the standard metrics of Prometheus' client libraries, and [`etcd`] has those of etcd.
 
 mod etcd;
-pub(crate) mod rpc_counts;
+pub mod rpc_counts;
 mod sample;
 mod text;
 
@@ -16,10 +16,10 @@ use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, GroupStatus, LimitStatus, ReadMode};
 use drey_core::sorted::SortedMap;
-use drey_io::internal::PeerTraffic;
-use drey_io::metrics::Measured;
-use drey_io::store::StoreReads;
-use drey_io::{NodeStatus, Readiness};
+use drey_node::metrics::Measured;
+use drey_node::metrics::peer_traffic::PeerTraffic;
+use drey_node::store::StoreReads;
+use drey_node::{NodeStatus, Readiness};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::{Registry, Unit};
@@ -56,17 +56,17 @@ pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<Strin
         backup: backend.node().ok().and_then(drey_backup::Status::of),
         standby: backend.node().ok().and_then(standby_of),
         findings: backend.node().map(findings::current).unwrap_or_default(),
-        peer_traffic: backend.node().map(drey_io::internal::peer_traffic).unwrap_or_default(),
+        peer_traffic: backend.node().map(drey_node::node::instruments::peer_traffic).unwrap_or_default(),
         rpcs: rpc_counts::totals(),
-        memory: backend.node().map(drey_io::internal::memory_in_use).unwrap_or_default(),
+        memory: backend.node().map(drey_node::memory::in_use::memory_in_use).unwrap_or_default(),
     }));
     format.write(&registry).map_err(|_| Error::NotReady("the metrics cannot be written".into()))
 }
 
 /// Returns the region of a standby member, and its lag if that is known.
-fn standby_of(node: &drey_io::NodeHandle) -> Option<(String, Option<u64>)> {
-    let lag_ms = drey_io::internal::Standby::of(node)?.lag_ms;
-    Some((drey_io::internal::members(node).regions().of(node.node_id())?.to_owned(), lag_ms))
+fn standby_of(node: &drey_node::NodeHandle) -> Option<(String, Option<u64>)> {
+    let lag_ms = drey_node::node::standby::Standby::of(node)?.lag_ms;
+    Some((drey_node::node::instruments::members(node).regions().of(node.node_id())?.to_owned(), lag_ms))
 }
 
 /// The state of a node at one moment.

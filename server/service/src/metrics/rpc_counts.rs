@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drey_core::sorted::SortedMap;
-use drey_io::metrics::{Durations, Histogram};
+use drey_node::metrics::{Durations, Histogram};
 use tonic::Code;
 
 /// The number of gRPC's codes.

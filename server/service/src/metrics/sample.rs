@@ -4,8 +4,8 @@ use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, GroupStatus, LimitStatus, ScrubStatus};
 use drey_core::system::{BackupSetting, Member, Vote};
 use drey_core::{GroupId, LogIndex, NodeId, ShardId, Term, Version};
-use drey_io::metrics::{Durations, Measured, RequestCount};
-use drey_io::{NodeStatus, Readiness};
+use drey_node::metrics::{Durations, Measured, RequestCount};
+use drey_node::{NodeStatus, Readiness};
 use prometheus_client::registry::Registry;
 
 use super::rpc_counts::Totals;
@@ -23,7 +23,7 @@ pub fn sample() -> String {
         backup: Some(backup()),
         standby: Some((String::new(), Some(0))),
         findings: Vec::new(),
-        peer_traffic: drey_io::internal::PeerTraffic::default(),
+        peer_traffic: drey_node::metrics::peer_traffic::PeerTraffic::default(),
         memory: vec![("program", 1)],
         rpcs: [("KV/Range", Totals { handled: [(0, 0)].into(), ..Totals::default() })].into(),
     };

@@ -10,8 +10,9 @@ use drey_client::proto::{PromoteRequest, PromoteResponse, StandbyStatus, StatusR
 use drey_core::Error;
 use drey_core::recovery::promotion_vote::{Ballot, Phase, PromotionVote, possibly_promoted};
 use drey_core::system::{Member, Members};
-use drey_io::internal::{begin_forced_promotion, epoch, lowest_ballot, members};
-use drey_io::runtime;
+use drey_node::node::instruments::{epoch, members};
+use drey_node::node::promotion::{begin_forced_promotion, lowest_ballot};
+use drey_node::runtime;
 
 use super::statuses;
 use super::vote::{read_votes, run_phase};

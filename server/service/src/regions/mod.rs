@@ -14,10 +14,13 @@ use drey_core::operation::{Command, Operation, Write};
 use drey_core::system::Member;
 use drey_core::system::regions::{RegionChange, check_region};
 use drey_core::wire::format::{FORMAT_WITH_REGIONS, FORMAT_WITH_SIGNED_FENCES};
-use drey_io::NodeHandle;
-use drey_io::calls::Ask;
-use drey_io::calls::buckets::join_all;
-use drey_io::internal::{Standby, members, saved_public_key, state_of};
+use drey_node::NodeHandle;
+use drey_node::calls::Ask;
+use drey_node::calls::buckets::join_all;
+use drey_node::node::instruments::members;
+use drey_node::node::program_state::state_of;
+use drey_node::node::signed_fence::saved_public_key;
+use drey_node::node::standby::Standby;
 use futures_lite::future::block_on;
 
 use crate::{Call, status};

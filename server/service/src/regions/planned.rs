@@ -8,8 +8,8 @@ use drey_core::operation::Operation;
 use drey_core::system::regions::RegionChange;
 use drey_core::system::{Member, Members, Vote};
 use drey_core::wire::format::FORMAT_WITH_REGIONS;
-use drey_io::calls::Ask;
-use drey_io::calls::requests::{FromReply, MembersReply};
+use drey_node::calls::Ask;
+use drey_node::calls::requests::{FromReply, MembersReply};
 
 use super::{command_of, is_about_to_name, statuses};
 use crate::members::Administration;

@@ -4,8 +4,8 @@ use drey_client::proto::{ClaimPromotionRequest, ClaimPromotionResponse};
 use drey_core::Error;
 use drey_core::recovery::promotion_vote::{Ballot, Phase, PromotionVote};
 use drey_core::system::{Member, check_name};
-use drey_io::calls::buckets::join_all;
-use drey_io::internal::{accept_ballot, promotion_vote};
+use drey_node::calls::buckets::join_all;
+use drey_node::node::promotion::{accept_ballot, promotion_vote};
 
 use crate::large_json::on_own_thread;
 use crate::{Backend, Call};

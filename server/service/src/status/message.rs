@@ -6,11 +6,11 @@ use drey_client::proto::{self, StatusRequest, StatusResponse};
 use drey_core::copies::CopyStatus;
 use drey_core::name::BucketName;
 use drey_core::operation::{GroupStatus, LimitStatus, ScrubStatus};
+use drey_core::replica::readiness::ReplicaReadiness;
 use drey_core::system::Member;
 use drey_core::{DiskSpace, DiskSpaceLevel, Error, NodeId, ShardId};
-use drey_io::calls::buckets::join_all;
-use drey_io::internal::ReplicaReadiness;
-use drey_io::{NodeStatus, OtherMember, Role, runtime};
+use drey_node::calls::buckets::join_all;
+use drey_node::{NodeStatus, OtherMember, Role, runtime};
 use futures_lite::future;
 
 use crate::members::MemberRef;
@@ -26,7 +26,7 @@ pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResp
         }
         Some((other, name)) => other.ask(|client| async move { client.status_of(&name).await }).await?,
         None if request.probe_disk => {
-            let disk_hangs = drey_io::internal::does_disk_hang(call.backend().node()?).await;
+            let disk_hangs = drey_node::files::disk_probe::does_disk_hang(call.backend().node()?).await;
             StatusResponse { disk_hangs, ..of_this_node(call).await? }
         }
         None => of_this_node(call).await?,
@@ -42,8 +42,8 @@ pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResp
 fn way_to(call: &Call, name: &str) -> Result<Option<(OtherMember, String)>, Error> {
     let Some(member) = call.other_member(name)? else { return Ok(None) };
     let node = call.backend().node()?;
-    let members = drey_io::internal::members(node);
-    let mut relayed = drey_io::internal::relayed_members(node).into_iter();
+    let members = drey_node::node::instruments::members(node);
+    let mut relayed = drey_node::node::instruments::relayed_members(node).into_iter();
     let relay = relayed.find(|(peer, _)| members.get(*peer).is_some_and(|peer| peer.name == name));
     Ok(match relay.and_then(|(_, relay)| members.get(relay)) {
         Some(relay) => call.other_member(&relay.name)?.map(|relay| (relay, name.to_owned())),
@@ -62,7 +62,7 @@ pub(crate) async fn check_is_no_relay<B: Backend>(call: &Call<B>, relay: &Member
     let Some(relay) = status.members.iter().find(is_named) else { return Ok(()) };
     let relayed_peer = async |member: &Member| {
         if member.id == status.node {
-            let mut relayed = drey_io::internal::relayed_members(node).into_iter();
+            let mut relayed = drey_node::node::instruments::relayed_members(node).into_iter();
             return relayed.find(|(_, through)| *through == relay.id).map(|(peer, _)| peer);
         }
         let other = call.other_member(&member.name).ok().flatten().filter(|_| status.reachable.contains(&member.id))?;
@@ -82,7 +82,6 @@ pub(crate) async fn check_is_no_relay<B: Backend>(call: &Call<B>, relay: &Member
 }
 
 /// Returns the statuses of the other members that `own` can reach, without those that do not answer at once.
-#[doc(hidden)]
 pub async fn of_others(call: &Call, own: &StatusResponse) -> Vec<StatusResponse> {
     let ask = async |member: &proto::Member| {
         let late = async {
@@ -98,14 +97,14 @@ pub async fn of_others(call: &Call, own: &StatusResponse) -> Vec<StatusResponse>
 async fn of_this_node(call: &Call) -> Result<StatusResponse, Error> {
     let mut status = response(super::status(call).await?);
     let Ok(node) = call.backend().node() else { return Ok(status) };
-    let replicas = drey_io::internal::replicas(node, |_| true);
+    let replicas = drey_node::node::instruments::replicas(node, |_| true);
     for group in &mut status.groups {
         add_readiness(group, replicas.iter().find(|replica| replica.report.group.0 == group.id));
     }
-    for (peer, relay) in drey_io::internal::relayed_members(node) {
+    for (peer, relay) in drey_node::node::instruments::relayed_members(node) {
         status.members.iter_mut().filter(|member| member.id == peer.0).for_each(|member| member.relayed_by = relay.0);
     }
-    let members = drey_io::internal::members(node);
+    let members = drey_node::node::instruments::members(node);
     for member in &mut status.members {
         member.region = members.regions().of(NodeId(member.id)).unwrap_or_default().to_owned();
         member.is_standby = members.is_standby(NodeId(member.id));
@@ -113,7 +112,7 @@ async fn of_this_node(call: &Call) -> Result<StatusResponse, Error> {
     Ok(StatusResponse {
         primary_region: members.regions().primary.clone().unwrap_or_default(),
         standby: crate::regions::standby_status(node),
-        epoch: drey_io::internal::epoch(node),
+        epoch: drey_node::node::instruments::epoch(node),
         ready: Some(call.backend().readiness().is_ready()),
         // Released clients refuse a node whose `cluster` changes, so it keeps the founding id.
         cluster: node.founding_id(),
@@ -240,7 +239,7 @@ fn copy(copy: &CopyStatus, own: NodeId) -> proto::CopyStatus {
 }
 
 /// Returns what the backup lacks of the buckets that the caller may see.
-fn omissions(call: &Call, node: &drey_io::NodeHandle) -> Vec<String> {
+fn omissions(call: &Call, node: &drey_node::NodeHandle) -> Vec<String> {
     let rules = call.backend().access();
     let may_see = |bucket: &BucketName| rules.is_open() || call.caller().may_see(&rules, bucket.as_str());
     findings::omissions(node).iter().filter(|it| may_see(&it.bucket)).map(ToString::to_string).collect()

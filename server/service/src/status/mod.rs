@@ -2,11 +2,10 @@
 //! limits of its clients and of its log.
 
 mod message;
-#[doc(hidden)]
 pub mod probes;
 
 use drey_core::Error;
-use drey_io::NodeStatus;
+use drey_node::NodeStatus;
 
 use crate::{Backend, Call, logging};
 pub(crate) use message::check_is_no_relay;

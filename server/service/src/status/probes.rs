@@ -2,8 +2,9 @@
 //! what the node has published, so that a busy node answers in time.
 
 use drey_core::Error;
-use drey_io::Readiness;
-use drey_io::internal::{Obstacle, replicas};
+use drey_core::replica::readiness::Obstacle;
+use drey_node::Readiness;
+use drey_node::node::instruments::replicas;
 
 use crate::Backend;
 pub use crate::findings::means_no_space;

@@ -1,6 +1,6 @@
 //! The worst inputs of Consul's API. They use the keyspace of etcd's, with its data.
 
-use drey_consul::internal::{OPERATIONS_MAX, call_names};
+use drey_consul::{OPERATIONS_MAX, call_names};
 use drey_core::limits::KEY_BYTES_MAX;
 use serde_json::{Value, json};
 

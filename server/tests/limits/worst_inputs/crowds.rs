@@ -4,7 +4,7 @@
 use std::fmt::Write;
 use std::thread;
 
-use drey_io::internal::MemoryPlan;
+use drey_node::memory::MemoryPlan;
 
 use super::measured_node::MeasuredNode;
 use super::target::{Outcome, Target};

@@ -22,7 +22,7 @@ const WHOLE_RESPONSE: Cost = Cost { peak_bytes: 192 * MIB, ..Cost::MAX };
 #[test]
 #[ignore = "exhaustive: .ci/run runs it"]
 fn each_call_withstands_its_worst_inputs() {
-    walk(|_| drey_etcd::internal::call_names().map(str::to_owned).collect(), store, inputs);
+    walk(|_| drey_etcd::call_names().map(str::to_owned).collect(), store, inputs);
 }
 
 pub(super) fn store(target: &Target) {

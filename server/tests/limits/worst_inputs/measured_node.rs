@@ -10,13 +10,13 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering::Relaxed};
 
 use drey_cli as cli;
 use drey_cli::Command;
-use drey_io::store::StoreReads;
+use drey_node::store::StoreReads;
 use drey_server::start;
 
 use super::Cost;
 
 #[allow(dead_code, reason = "the tests of drey-io use the rest")]
-#[path = "../../../../io/tests/child_process.rs"]
+#[path = "../../../../io/node/tests/child_process.rs"]
 mod child_process;
 
 const DATA_DIR_VARIABLE: &str = "MEASURED_DATA_DIR";

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Operation, Write};
-use drey_io::{Config, Engine};
+use drey_node::{Config, Engine};
 use drey_server::listen;
 use drey_service::{Budgets, Settings};
 use futures_lite::future::block_on;
@@ -30,7 +30,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) struct Cluster {
     pub nodes: Vec<Node>,
     cluster_state: Arc<Mutex<ClusterState>>,
-    store: Option<drey_io::Node>,
+    store: Option<drey_node::Node>,
     _directory: TempDir,
 }
 
@@ -79,7 +79,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         self.nodes.clear();
-        let stopped = self.store.take().map(drey_io::Node::close_blocking);
+        let stopped = self.store.take().map(drey_node::Node::close_blocking);
         if !std::thread::panicking() {
             assert_eq!(stopped, Some(Ok(())));
         }
@@ -87,7 +87,7 @@ impl Drop for Cluster {
 }
 
 /// Starts a real single-node cluster, and waits until it can serve.
-fn start_store(directory: &TempDir) -> drey_io::Node {
+fn start_store(directory: &TempDir) -> drey_node::Node {
     let budgets = Budgets::new(&Settings::default());
     let config = Config {
         engine: Some(Engine::Memory),
@@ -99,7 +99,7 @@ fn start_store(directory: &TempDir) -> drey_io::Node {
         })),
         ..Config::new(directory.path()).listen("127.0.0.1:0")
     };
-    let node = drey_io::Node::start_blocking(config).expect("it starts");
+    let node = drey_node::Node::start_blocking(config).expect("it starts");
     let deadline = Instant::now() + TIMEOUT;
     while block_on(node.handle().status()).expect("it answers").groups.iter().any(|(_, group)| group.leader.is_none()) {
         assert!(Instant::now() < deadline, "a group has no leader");

@@ -27,7 +27,6 @@ use crate::workloads::random_writes;
 use crate::world::shared::Shared;
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::EffectRunner as Performer;
 
 /// The buckets of workloads that may have a maximum size.

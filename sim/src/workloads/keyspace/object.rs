@@ -12,7 +12,6 @@ use crate::checkers::history::{Call, Found, Guard, Outcome, Slot, Step, ValueId}
 use crate::rng::Rng;
 
 // The name of earlier releases.
-#[doc(hidden)]
 pub use self::Interpretation as Meaning;
 
 /// Some keys of one bucket.

@@ -1,9 +1,8 @@
 //! `drey import --abort`: ends the importing state of all buckets of an import, whatever its source is.
 
-use drey_client::internal::replicate;
 use drey_client::proto::replicate_request::Step;
 use drey_client::proto::{BucketImport, ReplicateRequest};
-use drey_client::{Bucket, Error};
+use drey_client::{Bucket, Error, replicate};
 use drey_core::name::BucketName;
 use drey_core::operation::replication::ETCD;
 use serde_json::json;

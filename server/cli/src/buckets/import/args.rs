@@ -4,8 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 use drey_rows::{Encoding, Format, Options};
-use drey_tls::internal::{ForeignTls, OptionNames};
-use drey_tls::{CertificateFiles, Credentials};
+use drey_tls::{CertificateFiles, Credentials, ForeignTls, OptionNames};
 
 use crate::Failure;
 use crate::output::shell_word;

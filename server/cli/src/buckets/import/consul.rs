@@ -9,7 +9,7 @@ use std::io::{Seek, Write};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drey_service::internal::consul::DEFAULT_BUCKET;
+use drey_service::keyspace::consul::DEFAULT_BUCKET;
 use drey_tls::Credentials;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;

@@ -1,9 +1,9 @@
 //! Writes keys to a bucket: as any client does, or as the import that the bucket follows.
 
-use drey_client::internal::{Cause, replicate};
+use drey_client::proto::op::Op;
 use drey_client::proto::replicate_request::Step;
-use drey_client::proto::{self, CollectionPart, ReplicateRequest, op::Op};
-use drey_client::{Batch, Bucket, Error};
+use drey_client::proto::{self, CollectionPart, ReplicateRequest};
+use drey_client::{Batch, Bucket, Cause, Error, replicate};
 use prost::Message;
 
 #[derive(Clone)]

@@ -181,7 +181,7 @@ fn bucket(app: &App, name: &str) -> Vec<Line<'static>> {
 }
 
 fn created(created_ms: u64) -> String {
-    let now_ms = drey_io::runtime::now().wall_ms;
+    let now_ms = drey_node::runtime::now().wall_ms;
     if created_ms == 0 {
         "with the cluster".to_owned()
     } else {

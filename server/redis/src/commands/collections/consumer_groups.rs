@@ -1,7 +1,7 @@
 //! `XGROUP`, and the positions of groups in their stream.
 
 use bytes::Bytes;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 use drey_service::collections::stream::{Consumer, Group, Id, State};

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drey_core::collection::field_expiry::FieldExpiry;
 use drey_core::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX};
 use drey_core::name::Key;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_rdb::payload::{self, Payload};
 use drey_rdb::{Content, Error};
 use drey_service::Overlay;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use drey_core::collection::lean_reads::{Fields, LeanReads};
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 use drey_service::collections::stream::{Id, State};

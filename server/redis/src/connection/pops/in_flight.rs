@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::Task;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::{AnyBackend, Backend};
 use futures_lite::future::{self, BoxedLocal};
 

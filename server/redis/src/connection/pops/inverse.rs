@@ -2,7 +2,7 @@
 //! second copy of them.
 
 use bytes::Bytes;
-use drey_service::internal::programs::{Line, Program, Reply, Report};
+use drey_service::programs::{Line, Program, Reply, Report};
 use prost::Message;
 
 use super::Popped;

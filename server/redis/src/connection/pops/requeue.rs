@@ -12,8 +12,8 @@ use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::sorted::SortedMap;
 use drey_core::{Error, NodeId};
-use drey_io::runtime;
-use drey_service::internal::programs::{Line, Program, Report};
+use drey_node::runtime;
+use drey_service::programs::{Line, Program, Report};
 use drey_service::{AnyBackend, Backend, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 

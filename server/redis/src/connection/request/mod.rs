@@ -9,7 +9,7 @@ pub(super) mod memory;
 use std::ops::Range;
 
 use bytes::{Bytes, BytesMut};
-use drey_service::internal::USUAL_BYTES_MAX;
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
 use drey_service::text::words::split_words;
 
 /// The maximum length of a line of words, as in Redis.

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::operation::ReadMode;
-use drey_io::calls::states;
+use drey_node::calls::states;
 use drey_service::{Backend, Call};
 
 use super::{Replies, Session};

@@ -7,8 +7,8 @@ use drey_core::Error;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
-use drey_io::runtime;
-use drey_service::internal::kv;
+use drey_node::runtime;
+use drey_service::keys::kv;
 use drey_service::{Backend, Call};
 
 use super::login::authenticate;
@@ -129,7 +129,7 @@ impl Session {
                 }
                 let buckets: Vec<_> = numbered.clone().chain([self.bucket.clone()]).collect();
                 if let Ok(node) = call.backend().node() {
-                    drey_io::calls::states::require_replaceable(node, &buckets).await?;
+                    drey_node::calls::states::require_replaceable(node, &buckets).await?;
                 }
                 for bucket in numbered {
                     keyspace::flush(call, &bucket).await?;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key};
 use drey_core::{Error, Version};
-use drey_service::internal::TransactionMemory;
-use drey_service::internal::kv;
+use drey_service::budgets::transaction::TransactionMemory;
+use drey_service::keys::kv;
 use drey_service::{Call, TIMEOUT_DEFAULT_MS, TimeSlice};
 
 use super::Session;

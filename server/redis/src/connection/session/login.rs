@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
-use drey_service::internal::programs::Denial;
+use drey_service::programs::Denial;
 use drey_service::{Backend, Call};
 
 use super::Session;
@@ -138,7 +138,8 @@ impl Session {
 
     /// Keeps the connection open if there is room. Otherwise, it ends like any other without a login.
     fn keep_as_guest(&mut self, call: &Call) {
-        let max = call.backend().node().map_or(0, drey_io::internal::client_connections_max) / CONNECTIONS_PER_GUEST;
+        let max = call.backend().node().map_or(0, drey_node::node::instruments::client_connections_max)
+            / CONNECTIONS_PER_GUEST;
         if self.guest.is_some() {
             return;
         }

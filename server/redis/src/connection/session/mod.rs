@@ -15,7 +15,7 @@ mod login;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
-use drey_io::mailbox::Reply;
+use drey_node::mailbox::Reply;
 use drey_service::Call;
 use futures_lite::future;
 use std::sync::Arc;

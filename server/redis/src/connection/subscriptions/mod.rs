@@ -25,7 +25,7 @@ use drey_core::limits::{BUCKET_NAME_BYTES_MAX, KEY_BYTES_MAX};
 use drey_core::name::BucketName;
 use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::Permission;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_service::budgets::Resource;
 use drey_service::pattern::Pattern;
 use drey_service::{Backend, Call, TimeSlice};

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use drey_core::name::BucketName;
 use drey_core::small_limits::REPLY_BYTES_MAX;
 use drey_core::system::Permission;
-use drey_service::internal::USUAL_BYTES_MAX;
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
 use drey_service::{Call, TimeSlice};
 
 use crate::access::channels::{may_publish, may_receive};

@@ -47,7 +47,7 @@ pub(super) async fn wait(call: &Call, bucket: &BucketName, arguments: &[Bytes]) 
     let (node, own) = (status::status(call).await?, group_of(bucket, call.groups()));
     let group = node.groups.iter().map(|(_, group)| group).find(|group| group.group == own);
     let replicas = group.map_or(0, |group| group.voters.len() as i64 / 2);
-    let disks = i64::from(node.engine != drey_io::Engine::Memory.to_string());
+    let disks = i64::from(node.engine != drey_node::Engine::Memory.to_string());
     Ok(match numbers[..] {
         [_, _] => Value::Integer(replicas),
         _ => Value::Array(vec![Value::Integer(disks), Value::Integer(disks * replicas)]),

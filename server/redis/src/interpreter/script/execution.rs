@@ -88,7 +88,7 @@ impl Execution {
             let (is_killed, mut slow) = (Arc::default(), SLOW.lock().unwrap_or_else(PoisonError::into_inner));
             slow.retain(|(_, flag)| flag.strong_count() > 0);
             slow.push((self.context.owner.number(), Arc::downgrade(&is_killed)));
-            drey_io::lower_task_priority();
+            drey_node::lower_task_priority();
             is_killed
         });
         if is_killed.load(Ordering::Relaxed) {

@@ -6,7 +6,7 @@
 use std::collections::HashSet;
 
 use bytes::Bytes;
-use drey_service::internal::USUAL_BYTES_MAX;
+use drey_service::budgets::reserve::USUAL_BYTES_MAX;
 
 /// A shorter argument takes about as much memory in the set as its copy would.
 const SHARED_BYTES_MIN: usize = 128;

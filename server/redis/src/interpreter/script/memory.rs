@@ -14,7 +14,7 @@ const COLLECTED_ROOM_BYTES_MIN: usize = 2 << 20;
 
 /// Returns the maximum memory of a script's own values. With enough memory, the largest arguments fit.
 pub(super) fn bytes_max() -> usize {
-    static BYTES: LazyLock<u64> = LazyLock::new(|| (drey_io::memory_budget() / 6).clamp(32 << 20, 128 << 20));
+    static BYTES: LazyLock<u64> = LazyLock::new(|| (drey_node::memory_budget() / 6).clamp(32 << 20, 128 << 20));
     *BYTES as usize
 }
 

@@ -26,7 +26,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::operation::Owner;
-use drey_io::internal::MemoryPlan;
+use drey_node::memory::MemoryPlan;
 use drey_service::{Backend, Call, Overlay};
 use sha1::{Digest, Sha1};
 

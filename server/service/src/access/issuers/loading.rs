@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use drey_core::printable::printable;
 use drey_core::system::access::{Issuer, KeySource};
-use drey_tls::CertificateFiles;
-use drey_tls::internal::{ForeignTls, OptionNames};
+use drey_tls::{CertificateFiles, ForeignTls, OptionNames};
 use reqwest::{Client, Url, redirect};
 use serde_json::Value;
 

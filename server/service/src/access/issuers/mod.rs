@@ -24,7 +24,7 @@ use drey_core::system::Identities;
 use drey_core::system::access::{
     ClaimRule, Issuer, KeySource, NAME_BYTES_MAX, Privileges, ROLES_MAX, Record, RecordName, User,
 };
-use drey_io::runtime;
+use drey_node::runtime;
 use reqwest::Url;
 
 use super::homes::{self, HomeRequest};

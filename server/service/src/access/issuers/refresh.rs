@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use drey_core::Error;
 use drey_core::sorted::SortedMap;
 use drey_core::system::access::{Issuer, KeySource};
-use drey_io::internal::{members, state_of};
-use drey_io::{AccessRules, NodeHandle, runtime};
+use drey_node::node::instruments::members;
+use drey_node::node::program_state::state_of;
+use drey_node::{AccessRules, NodeHandle, runtime};
 use serde_json::Value;
 
 use super::stored_keys::StoredKeys;
@@ -185,7 +186,6 @@ fn store_keys(node: &NodeHandle, loaded_for: &Issuer, published: &[Value]) -> Re
     Ok(stored.refused_ids(published))
 }
 
-#[doc(hidden)]
 impl<B: Backend> Call<B> {
     /// Waits a moment for the key of the caller's token, if its issuer may have begun to use a new one.
     pub async fn await_key_of_caller(&self) {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use drey_core::system::TokenHash;
 use drey_core::system::access::{CONSUL_BUCKET, ETCD_BUCKET, Home, Issuer, NAME_BYTES_MAX, Residence, User};
-use drey_io::{AccessRules, runtime};
+use drey_node::{AccessRules, runtime};
 use drey_tls::hash_token;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::{Validation, dangerous, decode, decode_header};

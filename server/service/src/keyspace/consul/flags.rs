@@ -12,7 +12,7 @@ use drey_core::operation::{
     BatchOp, Comparison, Condition, KeyValue, Transaction, TransactionOp, TransactionResult, WriteId,
 };
 use drey_core::{Error, Version};
-use drey_io::calls::requests::{Txn, TxnReply};
+use drey_node::calls::requests::{Txn, TxnReply};
 
 use super::ConsulKeyspace;
 use crate::Call;

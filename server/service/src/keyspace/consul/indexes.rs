@@ -2,8 +2,8 @@
 
 use drey_core::operation::ReadMode;
 use drey_core::{Error, Version};
-use drey_io::calls::requests::{self, Request, routed};
-use drey_io::internal::{Fingerprint, IndexUse, KnownIndexes};
+use drey_node::calls::requests::{self, Request, routed};
+use drey_node::node::known_indexes::{Fingerprint, IndexUse, KnownIndexes};
 use sha1::{Digest, Sha1};
 
 use super::ConsulKeyspace;

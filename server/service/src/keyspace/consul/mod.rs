@@ -16,8 +16,8 @@ use drey_core::system::Permission;
 use drey_core::system::access::{CONSUL_BUCKET, Privileges};
 use drey_core::wire::format::{FORMAT_WITH_FORKS, corrections};
 use drey_core::{Error, Version, small_limits};
-use drey_io::calls::requests::{self, LastRemovalReply};
-use drey_io::{ClientId, runtime};
+use drey_node::calls::requests::{self, LastRemovalReply};
+use drey_node::{ClientId, runtime};
 
 use super::{Keyspace, wrong_outcome};
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;

@@ -4,7 +4,7 @@ use drey_core::Error;
 use drey_core::operation::ReadMode;
 use drey_core::operation::keyspace::locks::LockSession;
 use drey_core::operation::keyspace::{KeyspaceWrite, Outcome, Refusal};
-use drey_io::calls::requests::{self, SessionsReply};
+use drey_node::calls::requests::{self, SessionsReply};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{ConsulKeyspace, wrong_outcome};

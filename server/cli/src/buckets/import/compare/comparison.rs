@@ -7,7 +7,7 @@ use drey_client::proto::KeyRange;
 use drey_client::{Code, Error, Scan};
 use drey_core::limits::TTL_MS_MAX;
 use drey_core::name::after_prefix;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_rows::Row;
 use drey_service::collections::part_of;
 use drey_service::text::duration;

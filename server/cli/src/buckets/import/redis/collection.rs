@@ -73,7 +73,7 @@ fn field(frame: &OwnedFrame, name: &str, default: &'static str) -> Bytes {
 /// Returns the Unix time so many milliseconds ago, or -1 for never.
 fn ago(elapsed_ms: &[u8]) -> Bytes {
     let elapsed_ms = str::from_utf8(elapsed_ms).ok().and_then(|text| text.parse().ok());
-    elapsed_ms.map_or(text(-1), |elapsed_ms| text(drey_io::runtime::now().wall_ms.saturating_sub(elapsed_ms)))
+    elapsed_ms.map_or(text(-1), |elapsed_ms| text(drey_node::runtime::now().wall_ms.saturating_sub(elapsed_ms)))
 }
 
 /// Returns where to continue after a full step, whose ids are in this column.

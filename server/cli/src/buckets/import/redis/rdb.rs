@@ -8,7 +8,7 @@ use std::path::Path;
 use bytes::Bytes;
 use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
 use drey_core::name::Key;
-use drey_io::runtime;
+use drey_node::runtime;
 use drey_rdb::{Content, Error, FileReader, KeyRecord, Record};
 use drey_rows::{Notes, Row};
 use drey_service::collections::{Element, Kind, Part};

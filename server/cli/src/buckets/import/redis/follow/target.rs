@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use drey_client::internal::replicate;
 use drey_client::proto::replicate_request::Step;
 use drey_client::proto::{ReplicateRequest, ReplicateResponse};
-use drey_client::{Bucket, Client, Code, Error};
+use drey_client::{Bucket, Client, Code, Error, replicate};
 use prost::Message;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
