@@ -1,5 +1,5 @@
 //! Plain reads and watches see only the summary of a collection. Nodes exchange it in the place of a value,
-//! and so does a released [`Entry`]:
+//! and so does an [`Entry`]:
 //!
 //! ```text
 //! MARK | type u8 | elements u64 | bytes u64 | event

@@ -14,7 +14,7 @@ use bytes::{BufMut, Bytes};
 use crate::codec::{Codec, Cursor, DecodeError, codec};
 use crate::limits::{BUCKET_NAME_BYTES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::{BucketInfo, ChangesRead, Entry, OpResult};
+use crate::operation::{BucketInfo, ChangesRead, OpResult};
 use crate::types::{GroupId, Term, Version};
 
 pub(crate) fn put_key(key: &Key, out: &mut Vec<u8>) {

@@ -156,7 +156,7 @@ pub fn salvage_history(
 ) -> Result<bool, StoreError> {
     let (catalog, mut export) = (machine.catalog(), Export::new(name.clone()));
     while let Ok((entries, end)) = Failure::split(export.page(&catalog, reader, machine.clock_ms()))? {
-        visit(entries.into_iter().map(Entry::from).collect());
+        visit(entries);
         if end != ScanEnd::More {
             return Ok(true);
         }
@@ -211,7 +211,7 @@ impl Reading<'_> {
                 (self.visit)(Entry::of_elements(&Part { ttl_ms: entry.ttl_ms, ..part }))
             })?;
         } else {
-            (self.visit)(entry.into());
+            (self.visit)(entry);
         }
         self.salvaged.keys += 1;
         self.salvaged.bytes += bytes;

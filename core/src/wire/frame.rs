@@ -366,7 +366,7 @@ mod tests {
         assert_eq!(reader.receive(sent.clone(), &mut Vec::new()), Ok(Some(vec![ack(1), ack(2)])));
         assert!(sent.is_unique(), "neither reply keeps the other one in memory");
         let decoded: Vec<_> = reader.take_bulky().into_iter().map(BulkyMessage::decode).collect();
-        assert_eq!(decoded, [Ok(vec![bulky.clone().into()]), Ok(vec![bulky.into()])]);
+        assert_eq!(decoded, [Ok(vec![bulky.clone()]), Ok(vec![bulky])]);
     }
 
     #[test]

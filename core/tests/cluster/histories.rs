@@ -38,7 +38,7 @@ pub(crate) fn write(cluster: &mut Cluster, words: &Words) {
         other => panic!("no write: {other}"),
     };
     let command = Command { bucket: words.bucket(2), id: words.has("repeated").then_some(WriteId::AUTOMATIC), write };
-    cluster.write(words.number(1), words.deadline_ms(), command.into());
+    cluster.write(words.number(1), words.deadline_ms(), command);
 }
 
 /// Sends a linearizable read: `get-at NODE BUCKET KEY VERSION` or `lease NODE BUCKET ID`.
@@ -55,7 +55,7 @@ pub(crate) fn read(cluster: &mut Cluster, words: &Words) {
         "lease" => ReadOp::of_keyspace(bucket, KeyspaceRead::Lease { id: words.number(3), keys_from: None }),
         other => panic!("no read: {other}"),
     };
-    cluster.read(words.number(1), words.deadline_ms(), group, ReadMode::Linearizable, op.into());
+    cluster.read(words.number(1), words.deadline_ms(), group, ReadMode::Linearizable, op);
 }
 
 /// Describes how far back a bucket's history reaches.

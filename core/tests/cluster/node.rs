@@ -373,7 +373,7 @@ impl Node {
                 && let Some(job) = executor.jobs.pop_front()
             {
                 // The released result lacks the work of long writes.
-                executor.inbox.add(Input::Storage(executor.worker.perform(job.into())));
+                executor.inbox.add(Input::Storage(executor.worker.perform(job)));
             }
             if !self.rounds_held {
                 executor.finished_rounds.drain(..).for_each(|round| executor.inbox.round_finished(round));

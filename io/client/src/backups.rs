@@ -145,14 +145,17 @@ impl Client {
         self.with_timeout(self.timeout().max(2 * CHECK_TIMEOUT)).call(Kind::Write, None, request).await
     }
 
+    /// Lets the node write all that the continuous backup lacks. Returns whether it has done so.
     pub async fn flush_backup(&self) -> Result<bool, Error> {
         Ok(self.with_timeout(CHECK_TIMEOUT).call(Kind::Write, None, FlushBackupRequest {}).await?.is_complete)
     }
 
+    /// Stores the result of a verification of the continuous backup.
     pub async fn record_verification(&self, request: RecordVerificationRequest) -> Result<(), Error> {
         self.call(Kind::Write, None, request).await.map(drop)
     }
 
+    /// Fails unless the node can write to a destination for backups.
     pub async fn check_backup_place(&self, request: CheckBackupPlaceRequest) -> Result<(), Error> {
         self.with_timeout(CHECK_TIMEOUT).call(Kind::Write, None, request).await.map(drop)
     }

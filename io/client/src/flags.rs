@@ -21,6 +21,7 @@ impl Bucket {
         self.client.call(Kind::RepeatableWrite, Some(self.name()), request).await.map(drop)
     }
 
+    /// Reads a page of the keys that have Consul's flags, a lease or a lock.
     pub async fn scan_flags(
         &self,
         start: Bytes,

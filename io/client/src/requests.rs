@@ -129,12 +129,14 @@ impl Txn {
         Txn::default()
     }
 
+    /// Says that the times to live are copied from a bucket with a default one, so they make no key evictable.
     #[must_use]
     pub fn copies_default_ttls(mut self, copies_default_ttls: bool) -> Txn {
         self.request.copies_default_ttls = copies_default_ttls;
         self
     }
 
+    /// Gives the keys that it puts the flags of Consul that they had at a version, as a revert does.
     #[must_use]
     pub fn flags_of_version(mut self, version: Option<u64>) -> Txn {
         self.request.flags_of_version = version;

@@ -71,7 +71,7 @@ pub(crate) fn key_range(range: Option<proto::KeyRange>) -> Result<KeyRange, Erro
 pub(crate) fn op_results(results: Vec<OpResult>) -> Vec<proto::OpResult> {
     let op_result = |result: OpResult| proto::OpResult {
         affected: result.affected,
-        entry: result.entry.map(|found| entry(found)),
+        entry: result.entry.map(entry),
         keys: result.keys,
     };
     results.into_iter().map(op_result).collect()

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use drey_client::Code;
 use drey_client::logic::{Call, ClusterView, EndpointId, GroupView, Kind, Outcome, RetryPolicy, Router, Step, Verdict};
 use drey_core::mutation::{Mutation, is_on};
-use drey_core::operation::{Operation, ReadMode, ReadOp, Reply, ShardStatus, Write};
+use drey_core::operation::{Operation, ReadMode, Reply, ShardStatus, Write};
 use drey_core::system::Members;
 use drey_core::{Error, NodeId, RequestId};
 

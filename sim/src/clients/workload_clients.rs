@@ -65,8 +65,7 @@ impl Clients {
         let repeatable = match &operation {
             // A write that already has an id must keep it.
             Operation::Write(command) if command.id.is_none() => {
-                // The released type does not know all writes of the system group.
-                let group = drey_core::operation::Command::from(command.clone()).group(self.plan.groups);
+                let group = command.group(self.plan.groups);
                 self.sessions[client].identify(group, &mut operation, deadline_in_ms)
             }
             _ => None,

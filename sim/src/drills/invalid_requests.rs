@@ -26,8 +26,8 @@ pub(super) fn invalid_requests(client: &mut DrillClient<'_>) -> Result<(), Stop>
     invalid.push(system(SystemWrite::RaiseFormat { format: u16::MAX, changes: 0 }));
     let rename = Write::RenameBucket { to: client.bucket.clone(), created_version: Version(1), replace: true };
     invalid.push(Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write: rename }));
-    invalid.extend(invalid_imports().map(|write| client.write(write.into())));
-    let of_cluster = |write: Write| Command { bucket: BucketName::DEFAULT, id: None, write: write.into() };
+    invalid.extend(invalid_imports().map(|write| client.write(write)));
+    let of_cluster = |write: Write| Command { bucket: BucketName::DEFAULT, id: None, write };
     invalid.extend(invalid_backups().chain(invalid_regions()).map(of_cluster).map(Operation::Write));
     // These cannot have an id.
     let revoke = |name: String| system(SystemWrite::RevokeIdentity { name });

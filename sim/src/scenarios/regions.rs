@@ -106,7 +106,7 @@ fn primary(world: &World) -> String {
 
 /// Returns the operation that asks the system group for a change of the regions.
 pub(crate) fn region_request(change: RegionChange) -> Operation {
-    let write = Write::ChangeRegions(Box::new(change)).into();
+    let write = Write::ChangeRegions(Box::new(change));
     Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write })
 }
 

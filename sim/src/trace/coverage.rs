@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use drey_core::model::Tally;
 #[cfg(feature = "mutations")]
 use drey_core::mutation::{Mutation, Reached};
-use drey_core::operation::{Command, Operation, ReadOp, Reply, Request, Write};
+use drey_core::operation::{Operation, Reply, Request};
 use drey_core::raft::MessageKind;
 use drey_core::storage_jobs::StorageJob;
 use drey_core::wire::{Body, Envelope};

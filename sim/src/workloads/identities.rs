@@ -68,7 +68,7 @@ impl Workload for Identities {
             self.roles += 1;
             let mut change = AccessChange::default();
             change.put(&Default::default(), Role { name: format!("role-{}", self.roles), grants: Vec::new() });
-            let write = Write::ChangeAccess(change.into()).into();
+            let write = Write::ChangeAccess(change.into());
             return Some(Request::any(Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write })));
         }
         let (identity, is_created) = (self.draw(), self.rng.chance(500));

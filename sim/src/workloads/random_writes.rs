@@ -86,7 +86,7 @@ impl Workload for RandomWrites {
         if let Some(cleanup) = &self.cleanup {
             let command = cleanup.last().filter(|_| client == 0)?;
             self.is_cleaning = true;
-            return Some(Request::any(Operation::Write(command.clone().into())));
+            return Some(Request::any(Operation::Write(command.clone())));
         }
         // The writes of each second come in a burst, so that they share entries.
         if self.sent >= context.ms / 1_000 * (1_000 / PAUSE_MS) {
@@ -99,7 +99,7 @@ impl Workload for RandomWrites {
             true => judge.draw_rare_write(self.rng.next_u64(), &self.names, &mut self.aimed),
             false => judge.draw_write(self.rng.next_u64(), &self.names),
         };
-        (group != SYSTEM_GROUP || !is_of_operator(&command)).then(|| Request::any(Operation::Write(command.into())))
+        (group != SYSTEM_GROUP || !is_of_operator(&command)).then(|| Request::any(Operation::Write(command)))
     }
 
     fn is_hurried(&self, _: usize) -> bool {

@@ -192,7 +192,7 @@ impl<'a> Past<'a> {
     fn last_change(&self, key: &Key, version: Version) -> Result<Option<(Version, ChangeKind)>, StoreError> {
         let (key, keys) = (key.as_bytes(), self.keys());
         if let Some(record) = self.state(version).get(key)? {
-            return Ok(Some((record.header.version, ChangeKind::Put(record.entry(key.clone(), self.clock_ms).into()))));
+            return Ok(Some((record.header.version, ChangeKind::Put(record.entry(key.clone(), self.clock_ms)))));
         }
         let first = Position::first_of(self.history.first_change);
         let range = (keys.replaced_from(key, first), keys.replaced_from(key, Position::end_of(version)));
@@ -209,6 +209,6 @@ impl<'a> Past<'a> {
                 break;
             }
         }
-        Ok(removal.map(|(version, kind)| (version, kind.removal_of(key.clone()).into())))
+        Ok(removal.map(|(version, kind)| (version, kind.removal_of(key.clone()))))
     }
 }

@@ -26,7 +26,6 @@ use crate::store::{Read, StoreError};
 /// lack it, so it decides only in a bucket that has had a default time to live.
 pub(crate) const SET_BY_CLIENT: &[u8] = &[1];
 /// A flag in the time to live of an operation: it comes from another key, so it may be the bucket's default.
-/// The released type of operations has no room for another field.
 pub(crate) const CARRIED_TTL: u64 = 1 << 62;
 /// The flags of a time to live that may be the default of another bucket.
 const COPIED_DEFAULT_TTL: u64 = CARRIED_TTL | 1 << 61;

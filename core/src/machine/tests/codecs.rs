@@ -53,8 +53,7 @@ proptest! {
     }
 
     #[test]
-    fn the_portions_of_a_command_are_its_bytes(command in any_command(), bytes in 1..60_usize, nests in any::<bool>()) {
-        let mut command = Command::from(command);
+    fn the_portions_of_a_command_are_its_bytes(mut command in any_command(), bytes in 1..60_usize, nests in any::<bool>()) {
         if let (Write::Batch { ops }, true) = (&command.write, nests) {
             let ops: Vec<_> = ops.iter().cloned().map(TransactionOp::Op).collect();
             command.write = Write::Transaction(Transaction::new(Vec::new(), ops.clone(), ops));
@@ -90,7 +89,6 @@ proptest! {
 
     #[test]
     fn replies_round_trip(reply in any_reply()) {
-        let reply = reply.map(crate::operation::Reply::from);
         let mut bytes = Vec::new();
         reply::encode(&reply, &mut bytes);
         prop_assert_eq!(reply::decode(bytes.into()), Ok(reply));
@@ -100,7 +98,6 @@ proptest! {
     fn a_damaged_reply_is_refused_or_is_another_reply(
         reply in any_reply(), changes in changes(), len in any::<Option<prop::sample::Index>>()
     ) {
-        let reply = reply.map(crate::operation::Reply::from);
         let mut bytes = Vec::new();
         reply::encode(&reply, &mut bytes);
         let bytes = damage(bytes, &changes, len);

@@ -85,7 +85,7 @@ fn only_the_default_history_of_consul_gives_up_changes_instead_of_refusing_write
     let mut replica = Replica::of_format(FORMAT);
     let limits = Write::SetLimits(LimitsChange::new(None, Some(MAX_BYTES), None));
     let create = of_keyspace("consul", KeyspaceWrite::CreateYielding { created_ms: 1, keep_ms: 3_600_000 });
-    replica.run(&[create, Command { bucket: name("consul"), id: None, write: limits }.into()]);
+    replica.run(&[create, Command { bucket: name("consul"), id: None, write: limits }]);
     // Many small changes must make way for few large ones.
     replica.run(&vec![put_bytes("consul", "a-small-key-of-some-length", 1); 5_000]);
     let save = put_bytes("consul", "state", 100_000);

@@ -6,7 +6,7 @@ use crate::types::Version;
 use crate::wire::format::FORMAT_WITH_FORKS;
 
 fn step(sequence: u64, step: ReplicationStep) -> Command {
-    command("app", Write::Replicate { token: Token { claim: 7, sequence }, step }.into())
+    command("app", Write::Replicate { token: Token { claim: 7, sequence }, step })
 }
 
 fn claim() -> Command {
@@ -67,7 +67,7 @@ fn an_importing_bucket_is_not_replaced_and_a_drop_takes_its_staged_copy_along() 
 fn a_quota_that_is_set_during_a_copy_outlasts_the_swap() {
     let mut replica = staging(create("app"));
     let change = crate::machine::settings::LimitsChange::new(None, Some(1 << 20), Some(true));
-    replica.run_at(2_000, &[command("app", Write::SetLimits(change).into())]).remove(0).unwrap();
+    replica.run_at(2_000, &[command("app", Write::SetLimits(change))]).remove(0).unwrap();
     replica.run_at(3_000, &[step(1, ReplicationStep::Swap { progress: "9".into() })]).remove(0).unwrap();
     replica.assert_stored();
     assert_eq!(replica.machine.buckets()[&name("app")].max_bytes, Some(1 << 20));

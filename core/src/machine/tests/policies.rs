@@ -236,7 +236,7 @@ fn refusal_of(write: &Write) -> RefusedBy {
     let mut replica = Replica::of_format(FORMAT);
     let protect = extended("shop", Write::Protect { is_protected: true });
     replica.run(&[create("shop"), put("shop", KEY, "1"), put("shop", "mine/other", "2"), protect]);
-    match replica.run_one(in_bucket(write.clone()).into()) {
+    match replica.run_one(in_bucket(write.clone())) {
         Err(error) if error == Error::protected(&name("shop")) => RefusedBy::Protection,
         _ => RefusedBy::Nothing,
     }

@@ -102,10 +102,7 @@ pub(super) fn check_spills(entries: &[Committed], pending_bytes_max: usize) -> u
     let mut store = MemoryStore::with_crashes();
     let mut machine = Machine::load(&store, GROUP, GROUPS).unwrap();
     let spilled = machine.apply_to(&mut Separating(&mut store, Cell::new(0)), entries, &bounds).unwrap();
-    assert_eq!(
-        spilled.into_iter().flat_map(|(_, replies)| replies).map(|reply| reply.map(Reply::from)).collect::<Vec<_>>(),
-        replies
-    );
+    assert_eq!(spilled.into_iter().flat_map(|(_, replies)| replies).collect::<Vec<_>>(), replies);
     assert_eq!(store.pairs(), plain.store.pairs());
     assert_eq!(machine.differs_from_store(&store), Ok(None));
 

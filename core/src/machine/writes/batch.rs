@@ -103,7 +103,7 @@ pub(super) fn take_results(input: &mut Cursor, with_keys: bool) -> Result<Vec<Op
     let count = take_count(input, BATCH_OPS_MAX, 9)?;
     let mut results = Vec::with_capacity(count);
     for _ in 0..count {
-        let (affected, entry) = (input.u64()?, take_entry(input)?.map(Into::into));
+        let (affected, entry) = (input.u64()?, take_entry(input)?);
         results.push(OpResult { affected, entry, keys: if with_keys { take_keys(input)? } else { Vec::new() } });
     }
     if with_keys && !have_keys(&results) {

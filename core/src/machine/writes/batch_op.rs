@@ -380,7 +380,7 @@ fn affected(affected: u64) -> OpResult {
 
 fn with_entry(batch: &mut RunningBatch, affected: u64, entry: Option<Entry>) -> Result<OpResult, Failure> {
     batch.add_reply_bytes(entry.as_ref().map_or(0, Entry::size))?;
-    Ok(OpResult { affected, entry: entry.map(Into::into), keys: Vec::new() })
+    Ok(OpResult { affected, entry, keys: Vec::new() })
 }
 
 /// Reads a value as a decimal number, in the one form that [`BatchOp::Increment`] writes. A key

@@ -90,8 +90,7 @@ impl Model {
         };
         match op {
             BatchOp::Get { key } => {
-                let entry =
-                    self.get_plain(name, key.as_bytes())?.map(|value| self.entry(key.as_bytes(), &value).into());
+                let entry = self.get_plain(name, key.as_bytes())?.map(|value| self.entry(key.as_bytes(), &value));
                 Ok(OpResult { entry, ..affected(0) })
             }
             BatchOp::Put { key, value, ttl_ms } => {
@@ -108,7 +107,7 @@ impl Model {
                 let number = String::from_utf8_lossy(&text).parse::<i64>().ok().filter(|it| it.to_string() == text);
                 let sum = number.and_then(|number| number.checked_add(*by)).ok_or(Why::NotANumber)?;
                 let new = write(self, key, sum.to_string().into(), Expiry::Kept)?;
-                Ok(OpResult { entry: Some(self.entry(key.as_bytes(), &new).into()), ..affected(1) })
+                Ok(OpResult { entry: Some(self.entry(key.as_bytes(), &new)), ..affected(1) })
             }
             BatchOp::Expire { key, ttl_ms } => {
                 let Some(old) = self.get(name, key.as_bytes())? else { return Ok(affected(0)) };

@@ -19,7 +19,7 @@ fn pieces(first: u64) -> Vec<Committed> {
     let command =
         Command { bucket: name("default"), id: None, write: Write::Batch { ops: (0..KEYS).map(put).collect() } };
     let mut bytes = Vec::new();
-    put_command(&command.into(), crate::machine::rounds::receipts::NO_RECEIPTS, &mut bytes);
+    put_command(&command, crate::machine::rounds::receipts::NO_RECEIPTS, &mut bytes);
     let of_chunk = |(number, chunk): (usize, &[u8])| {
         let offset = number << 20;
         let piece =

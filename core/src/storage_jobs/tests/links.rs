@@ -19,7 +19,7 @@ fn applies_with(worker: &mut StorageWorker<MemoryStore>, term: u64, receipts: Re
         ((key("k"), Condition::VersionIs(expected)), BatchOp::Put { key: key("k"), value: "v".into(), ttl_ms: None });
     let write = Write::Txn { compare: vec![compare], success: vec![put], failure: Vec::new() };
     let mut builder = EntryBuilder::new().in_cluster_of(FORMAT_WITH_BOUNDS);
-    builder.push_with_receipts(&Command { write, ..create("default") }.into(), &receipts);
+    builder.push_with_receipts(&Command { write, ..create("default") }, &receipts);
     let (commands, index) = (builder.finish(0, Stamp::default()).into(), worker.group(GROUP).unwrap().applied().0 + 1);
     let entries = vec![Committed { commands, term: Term(term), wants_replies: true, ..entry(index, &[]) }];
     let done = worker.perform(StorageJob::Apply { group: GROUP, entries });

@@ -169,7 +169,7 @@ fn a_forwarded_write_arrives_whole_although_it_is_encoded_in_portions() {
         Envelope { group: GroupId(2), body: Body::Forward { id: 3, deadline_in_ms: 4, command: command.into() } };
     let (mut outbox, mut reader, mut bytes) = (Outbox::default(), FrameReader::default(), Vec::new());
     outbox.up(5, FORMAT);
-    outbox.add_owned(sent.clone().into()).unwrap();
+    outbox.add_owned(sent.clone()).unwrap();
     let mut received = Vec::new();
     while outbox.waiting_bytes() > 0 {
         outbox.take(&mut bytes);

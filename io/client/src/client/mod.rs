@@ -255,6 +255,7 @@ impl Client {
         self.call(if is_repeatable { Kind::RepeatableWrite } else { Kind::Write }, None, request).await
     }
 
+    /// Asks a member for its part in the vote of a forced promotion.
     pub async fn claim_promotion(
         &self,
         request: crate::proto::ClaimPromotionRequest,
@@ -272,6 +273,7 @@ impl Client {
         Ok(self.reload_member().await?.changes)
     }
 
+    /// Lets one member read its settings again.
     pub async fn reload_member(&self) -> Result<crate::proto::ReloadConfigResponse, Error> {
         let reloaded = self.call(Kind::Write, None, ReloadConfigRequest {});
         reloaded.await

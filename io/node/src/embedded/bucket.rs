@@ -42,7 +42,7 @@ impl Bucket {
         let key = Key::new(key.into_bytes())?;
         let entry = self.read(read, |bucket| requests::Get { bucket, key }).await?;
         entry.iter().try_for_each(Entry::check_plain)?;
-        Ok(entry.map(Into::into))
+        Ok(entry)
     }
 
     /// Reads several keys from one view of the bucket, in the order asked.
@@ -56,7 +56,7 @@ impl Bucket {
     ) -> Result<Vec<Option<crate::Entry>>, Error> {
         let keys = all_keys(keys)?;
         let entries = self.read(read, |bucket| requests::GetMany { bucket, keys }).await?;
-        Ok(entries.into_iter().map(|entry| entry.map(Into::into)).collect())
+        Ok(entries)
     }
 
     /// Reads the keys that begin with `prefix`, in order.
@@ -157,7 +157,7 @@ impl Bucket {
         let PutOptions { ttl, condition, return_previous } = options;
         let (key, value, ttl_ms) = (Key::new(key.into_bytes())?, value.into_bytes(), ttl.map(whole_ms));
         let reply = self.write(requests::Put { key, value, ttl_ms, condition, return_previous }).await?;
-        Ok(PutReply { applied: reply.applied, version: reply.version, previous: reply.previous.map(Into::into) })
+        Ok(PutReply { applied: reply.applied, version: reply.version, previous: reply.previous })
     }
 
     /// Writes several keys, all or none. Returns the version of the write.
@@ -196,7 +196,7 @@ impl Bucket {
         let DeleteOptions { condition, return_previous } = options;
         let key = Key::new(key.into_bytes())?;
         let reply = self.write(requests::Delete { key, condition, return_previous }).await?;
-        Ok(DeleteReply { applied: reply.applied, existed: reply.existed, previous: reply.previous.map(Into::into) })
+        Ok(DeleteReply { applied: reply.applied, existed: reply.existed, previous: reply.previous })
     }
 
     /// Deletes several keys, all at once. Returns how many existed.

@@ -81,7 +81,7 @@ impl Entries {
 
     /// Returns the next entry, or `None` after the last one. After an error there are none.
     pub async fn next(&mut self) -> Option<Result<crate::Entry, Error>> {
-        poll_fn(|context| self.poll_entry(context)).await.map(|entry| entry.map(Into::into))
+        poll_fn(|context| self.poll_entry(context)).await
     }
 
     /// Returns the next page of entries, or `None` after the last one.

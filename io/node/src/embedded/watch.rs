@@ -119,7 +119,7 @@ impl WatchStream {
     fn poll_change(&mut self, context: &mut Context<'_>) -> Poll<Result<crate::Change, Error>> {
         loop {
             if let Some(change) = self.changes.next() {
-                return Poll::Ready(Ok(change.into()));
+                return Poll::Ready(Ok(change));
             }
             if let Some(error) = &self.end {
                 return Poll::Ready(Err(error.clone()));

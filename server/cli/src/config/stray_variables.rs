@@ -5,7 +5,6 @@ use std::env;
 use clap::Command;
 use drey_core::sorted::SortedSet;
 
-use super::variables;
 use crate::options::other_systems;
 
 /// drey reads or sets these, and they belong to no option.

@@ -46,7 +46,7 @@ fn apply(operation: BatchOp, view: &mut Overlay) -> Result<OpResult, Stop> {
     match operation {
         BatchOp::Get { key } => {
             let found = Text::get(view, key.as_bytes())?.zip(view.entry(&key)?.cloned());
-            (result.affected, result.entry) = (0, found.map(|(value, entry)| Entry { value, ..entry.into() }));
+            (result.affected, result.entry) = (0, found.map(|(value, entry)| Entry { value, ..entry }));
         }
         BatchOp::Put { key, value, ttl_ms } => view.put(&key, value, ttl_ms),
         BatchOp::Replace { key, value } => view.replace(&key, value)?,
@@ -55,7 +55,7 @@ fn apply(operation: BatchOp, view: &mut Overlay) -> Result<OpResult, Stop> {
         BatchOp::Increment { key, by } => {
             let before = Text::get(view, key.as_bytes())?.map_or(Ok(0), |value| integer(&value))?;
             view.replace(&key, before.checked_add(by).ok_or(Refusal::OVERFLOW)?.to_string().into())?;
-            result.entry = view.entry(&key)?.cloned().map(Entry::from);
+            result.entry = view.entry(&key)?.cloned();
         }
         BatchOp::Append { .. } | BatchOp::DeleteRange { .. } => unreachable!("no other command plans these"),
     }

@@ -10,7 +10,7 @@ use drey_core::machine::eviction::mark_default_ttls;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_core::{Error, Version};
-use drey_node::calls::requests::{self, Request};
+use drey_node::calls::requests::{self};
 use schemars::JsonSchema;
 use serde::de::{Error as _, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};

@@ -140,12 +140,7 @@ pub struct JsonEntry {
 
 impl JsonEntry {
     /// Creates the entry, with or without its value.
-    pub fn new(entry: Entry, has_value: bool) -> JsonEntry {
-        JsonEntry::of(entry.into(), has_value)
-    }
-
-    /// Like [`JsonEntry::new`], with the engine's type.
-    pub fn of(entry: drey_core::operation::Entry, has_value: bool) -> JsonEntry {
+    pub fn of(entry: Entry, has_value: bool) -> JsonEntry {
         let collection = entry.collection().map(|summary| Box::new(summary_message(summary).into()));
         JsonEntry {
             key: JsonData(entry.key),

@@ -67,6 +67,6 @@ fn put(read: &Identities, records: impl IntoIterator<Item = Record>) -> Operatio
 }
 
 fn operation(change: AccessChange) -> Operation {
-    let write = Write::ChangeAccess(change.into()).into();
+    let write = Write::ChangeAccess(change.into());
     Operation::Write(Command { bucket: BucketName::DEFAULT, id: None, write })
 }

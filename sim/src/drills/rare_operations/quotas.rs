@@ -41,7 +41,7 @@ fn nearly_full(client: &mut DrillClient<'_>) -> Result<(), Stop> {
         ensure("a group lists its bounded and its protected buckets", is_listed, listed)?;
     }
     let read = ReadOp::States { bucket: client.bucket.clone(), is_of_group: false };
-    let reply = drey_core::operation::Reply::from(client.succeeds(client.read(read))?);
+    let reply = client.succeeds(client.read(read))?;
     let is_described = matches!(&reply, drey_core::operation::Reply::States(states)
         if matches!(&states[..], [state] if state.is_protected && state.info.max_bytes == Some(10_000)));
     ensure("one read describes all aspects of a bucket", is_described, reply)?;
@@ -63,7 +63,7 @@ fn evict(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     };
     client.apply((2..9).map(page))?;
     let change = LimitsChange::new(Some(0), Some(5 * PAGE_BYTES as u64 / 2), Some(true));
-    client.succeeds(client.write(Write::SetLimits(change).into()))?;
+    client.succeeds(client.write(Write::SetLimits(change)))?;
     let until_ms = client.world.now_ms() + EVICTED_WITHIN_MS;
     while client.list(KeyRange::default())?.len() > 3 && client.world.now_ms() < until_ms {}
     let left = client.list(KeyRange::default())?;

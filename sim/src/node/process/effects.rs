@@ -9,7 +9,7 @@ use drey_core::log::BLOCK_BYTES;
 use drey_core::operation::{Command, Reply};
 use drey_core::storage_jobs::StorageJob;
 use drey_core::system::Members;
-use drey_core::{Effects, Error, Event, GroupId, NodeId, Output, RequestId};
+use drey_core::{Error, Event, GroupId, NodeId, Output, RequestId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::checkers::Violation;

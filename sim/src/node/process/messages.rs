@@ -52,8 +52,7 @@ impl Process {
                 self.ask_all(id, &asked.operation.clone(), shared);
                 continue;
             }
-            // The released form does not show that a change of users is for the system group.
-            let group = drey_core::operation::Operation::from(asked.operation.clone()).group(self.config.groups);
+            let group = asked.operation.group(self.config.groups);
             let shard = group.map_or(0, |group| self.shard_of(group));
             let now_ms = self.clock.read(shared.now_ms).mono_ms;
             let deadline_ms = now_ms + asked.deadline_in_ms;
@@ -78,7 +77,7 @@ impl Process {
     pub(super) fn submit(&mut self, command: Command, now_ms: u64, shared: &mut Shared) {
         self.submitted += 1;
         let id = RequestId(SUBMITTED + self.submitted);
-        let shard = self.shard_of(drey_core::operation::Command::from(command.clone()).group(self.config.groups));
+        let shard = self.shard_of(command.clone().group(self.config.groups));
         let request = Request { deadline_ms: now_ms + SUBMIT_TIMEOUT_MS, operation: Operation::Write(command) };
         shared.trace.hash_only(&(self.node, shard, id, &request));
         // If it is refused, the shard makes it again.
@@ -170,7 +169,7 @@ impl Process {
     pub(super) fn answer(&mut self, id: RequestId, answer: Result<Reply, Error>, shared: &mut Shared) {
         shared.trace.event_hashed_as(&(self.node, id, &answer), format_args!("n{} -> {id} {answer:?}", self.node));
         if self.batches.has(id) {
-            return self.batches.take_answer(id, answer.map(Into::into), shared.now_ms);
+            return self.batches.take_answer(id, answer, shared.now_ms);
         }
         if id.0 >= SUBMITTED {
             return self.collect(id, &answer, shared);

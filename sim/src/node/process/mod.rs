@@ -365,7 +365,7 @@ impl Process {
                 }
                 Completion::Job(number) => {
                     let Running { jobs, threads, .. } = &mut self.shards[number];
-                    threads.schedule.extend(jobs.pop_front().map(|job| StorageRequest::Job(job.into())));
+                    threads.schedule.extend(jobs.pop_front().map(StorageRequest::Job));
                     continue;
                 }
                 Completion::Retry(number, segment) => {
@@ -389,9 +389,9 @@ impl Process {
         }
     }
 
-    /// Adds the result of a job to a shard's inbox. Only the trace gets the released type.
+    /// Adds the result of a job to a shard's inbox.
     fn pass_on(&mut self, number: usize, done: StorageDone, disk: &mut Disk, shared: &mut Shared) {
-        self.record_input(number, &Input::Storage(done.clone().into()), disk, shared);
+        self.record_input(number, &Input::Storage(done.clone()), disk, shared);
         self.shards[number].inbox.add(Input::Storage(done));
     }
 

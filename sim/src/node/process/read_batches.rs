@@ -162,7 +162,7 @@ impl Process {
                     true => self.pass_to_group(group, (id, deadline_ms, call), mode).err().map(Err),
                     false => Some(Err(Error::DeadlineExceeded)),
                 });
-                answer.into_iter().for_each(|answer| self.answer(id, answer.map(Into::into), shared));
+                answer.into_iter().for_each(|answer| self.answer(id, answer, shared));
             }
         }
     }

@@ -11,8 +11,8 @@ use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::{
     BackgroundRead, Preparation, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead,
 };
-use drey_core::wire::{Envelope, Notice};
-use drey_core::{Effects, GroupId, LogIndex, NodeId, Output, ReadRound, Ticket};
+use drey_core::wire::Notice;
+use drey_core::{Effects, GroupId, LogIndex, NodeId, Output, Ticket};
 
 use super::effects::EffectRunner;
 use super::{Process, Running};
@@ -106,7 +106,7 @@ impl Effects for KeepingReads<'_, '_> {
 
     fn perform(&mut self, output: Output) {
         let Output::Storage(mut job) = output else { return self.runner.perform(output) };
-        if !self.runner.begin(&Output::Storage(job.clone()).into()) {
+        if !self.runner.begin(&Output::Storage(job.clone())) {
             return;
         }
         if let StorageJob::Purge { limit, .. } = &mut job {

@@ -35,7 +35,7 @@ impl Process {
 
     pub(crate) fn write_for_backup(&mut self, write: Write, shared: &mut Shared) {
         let command = Command { bucket: BucketName::DEFAULT, id: None, write };
-        self.submit(command.into(), self.clock.read(shared.now_ms).mono_ms, shared);
+        self.submit(command, self.clock.read(shared.now_ms).mono_ms, shared);
     }
 
     pub(crate) fn applied_tail(&self, group: GroupId, after: Position, bytes_max: usize) -> Option<Tail> {

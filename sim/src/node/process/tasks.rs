@@ -213,8 +213,8 @@ impl Process {
         {
             waiting = Some((id, WaitingWrite { key: key.clone(), group, term: status.term, lists: SortedSet::new() }));
         }
-        let mut request = Request::from(request);
-        // The watchers of a real node use this read, which has no released form. No reply is too large for these.
+        let mut request = request;
+        // The watchers of a real node use a bounded read. No reply is too large for these.
         if let Operation::Read(_, _, op) = &mut request.operation
             && let ReadOp::Changes { read, is_bounded, .. } = op
             && read.bytes_max == REPLY_BYTES_MAX

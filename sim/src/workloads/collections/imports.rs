@@ -141,7 +141,7 @@ impl Imports {
             Action::Swap => ReplicationStep::Swap { progress: text(self.offset + GAP) },
             Action::End => ReplicationStep::End,
         };
-        write_to(bucket, Write::Replicate { token, step }.into())
+        write_to(bucket, Write::Replicate { token, step })
     }
 
     /// Takes the reply to the present action. Returns the action that must follow it, if there is one.
