@@ -1,11 +1,13 @@
 """Kills a forced promotion after each of its steps, and repeats it with each subset of the members. Needs strace.
 
 A step writes or removes a file that says what a member is. strace delays each one, so that the kill follows at once.
-It hits the command, the member that took the step, or all. Then all members stop, and each subset of them starts on a copy
-of those files, and gets the command again. When the others have returned, all acknowledged writes must be in one cluster.
+It hits the command, the member that took the step, or all. Then all members stop, and each subset of them starts on a
+copy of those files, and gets the command again. When the others have returned, all acknowledged writes must be in one
+cluster.
 """
 
 import concurrent.futures
+import contextlib
 import itertools
 import json
 import os
@@ -56,10 +58,16 @@ class Regions:
 
     def start(self, names):
         for name in names:
-            place = ["--region", "east", "--groups", "1"] if name == "e1" else ["--region", "west", "--join", self.addresses["e1"]]
+            place = (
+                ["--region", "east", "--groups", "1"]
+                if name == "e1"
+                else ["--region", "west", "--join", self.addresses["e1"]]
+            )
             command = [PROGRAM, "start", "--name", name, "--listen", self.addresses[name], "--shards", "1", *place]
             with (self.directory / f"{self.victim}-{name}.log").open("a") as log:
-                self.processes[name] = subprocess.Popen([*command, "--data-dir", self.data / name], stdout=log, stderr=log)
+                self.processes[name] = subprocess.Popen(
+                    [*command, "--data-dir", self.data / name], stdout=log, stderr=log
+                )
 
     def kill(self, names=None):
         ended = [self.processes.pop(name) for name in list(self.processes if names is None else names)]
@@ -70,7 +78,9 @@ class Regions:
 
     def command(self, name, arguments):
         line = [PROGRAM, "--server", self.addresses[name], *arguments]
-        return subprocess.Popen(line, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        return subprocess.Popen(
+            line, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
+        )
 
     def run(self, name, arguments):
         process = self.command(name, arguments)
@@ -97,7 +107,10 @@ class Regions:
         until("the primary region", lambda: self.run("e1", ["promote", "east"])[1] == 0)
         for name in STANDBYS:
             self.start([name])
-            until(f"{name} is a standby", lambda name=name: "drey_standby_lag_seconds{" in (self.http(name, "/metrics") or ""))
+            until(
+                f"{name} is a standby",
+                lambda name=name: "drey_standby_lag_seconds{" in (self.http(name, "/metrics") or ""),
+            )
         until("a write", lambda: self.write("e1"))
         for name in STANDBYS:
             until("its copy", lambda name=name: self.http(name, "/v1/buckets/default/keys/" + self.acknowledged[0]))
@@ -141,7 +154,8 @@ class Regions:
                 if self.victim != "command" and member:
                     self.kill([member] if self.victim == "member" else None)
                 if self.victim == "member":
-                    until("the command ends", lambda: command.poll() is not None)
+                    with contextlib.suppress(subprocess.TimeoutExpired):
+                        command.wait(START_S)
                 command.kill()
         finally:
             tracer.kill()

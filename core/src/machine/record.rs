@@ -268,7 +268,7 @@ impl StoredRecord {
 
     pub(super) fn key_value(self, key: Bytes, clock_ms: u64) -> KeyValue {
         let Lineage { created, puts, lease, attributes } = self.header.lineage;
-        KeyValue { entry: self.entry(key, clock_ms), created, puts, lease, attributes }
+        KeyValue { entry: self.entry(key, clock_ms).into_plain(), created, puts, lease, attributes }
     }
 
     /// See [`ValueHeader::entry`].

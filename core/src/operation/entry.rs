@@ -38,6 +38,11 @@ pub enum Content {
 }
 
 impl Entry {
+    /// Returns the entry as a user's value. The results of batches and transactions travel without their content.
+    pub(crate) fn into_plain(self) -> Entry {
+        Entry { content: Content::Value, ..self }
+    }
+
     /// Returns a key with a user's value.
     pub fn plain(key: Bytes, value: Bytes, version: Version, ttl_ms: Option<u64>) -> Entry {
         Entry { key, value, version, ttl_ms, content: Content::Value }

@@ -170,7 +170,7 @@ pub enum Reply {
     /// The changes are not in memory, so this read must go to the store. It never leaves the shard.
     ChangesOnDisk(Box<ChangesRead>),
     /// The read has met something that has expired, and must run again. It never leaves the shard.
-    ExpiryAwaited(Box<crate::machine::due_reads::AwaitedExpiry>),
+    ExpiryAwaited(Box<crate::machine::expiry::due_reads::AwaitedExpiry>),
     /// The reply to [`ReadOp::ReadIndex`]. It never leaves its node.
     ReadIndex {
         /// An applied index that is at least the read index.

@@ -235,3 +235,21 @@ codec! {
     }
 }
 codec! { struct Branch { succeeded, results } }
+
+impl Branch {
+    /// Marks the scanned entries whose values are the summaries of collections.
+    pub fn recognize_collections(&mut self) {
+        for result in &mut self.results {
+            match result {
+                TransactionResult::Transaction(nested) => nested.recognize_collections(),
+                TransactionResult::Scan { entries, .. } => {
+                    let summaries = entries
+                        .iter_mut()
+                        .filter(|found| crate::collection::Summary::of_value(&found.entry.value).is_some());
+                    summaries.for_each(|found| found.entry.content = super::Content::Collection);
+                }
+                _ => {}
+            }
+        }
+    }
+}

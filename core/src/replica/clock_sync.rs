@@ -137,7 +137,7 @@ impl Replica {
     /// Returns whether a key expired long ago, but is still in the store because no stamp has moved
     /// the clock. The leader's next stamp will remove it.
     ///
-    /// A read that meets such a key [waits for that stamp](crate::machine::due_reads) anyway. Once
+    /// A read that meets such a key [waits for that stamp](crate::machine::expiry::due_reads) anyway. Once
     /// it is overdue, all linearizable reads do, also those that only describe buckets.
     pub(super) fn is_stamp_overdue(&self, now: Tick) -> bool {
         let applied = self.store.clock();

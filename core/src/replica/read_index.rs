@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use crate::machine::due_reads::AwaitedExpiry;
+use crate::machine::expiry::due_reads::AwaitedExpiry;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::ReadOp;
 use crate::sorted::SortedMap;

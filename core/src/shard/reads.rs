@@ -12,7 +12,7 @@ use std::ops::ControlFlow;
 
 use crate::error::Error;
 use crate::limits::WATCHES_WAITING_MAX;
-use crate::machine::due_reads::AwaitedExpiry;
+use crate::machine::expiry::due_reads::AwaitedExpiry;
 use crate::mutation::{Mutation, is_on};
 use crate::name::KeyRange;
 use crate::operation::{Page, ReadMode, ReadOp, Reply};

@@ -63,7 +63,7 @@ async fn files_and_stdin_are_measured_while_they_are_read() {
         ("$drey shell </dev/zero", "more than"),
         ("(echo 'SET k \"'; yes abcdefghijklmnopqrstuvwxyz) | $drey shell", "more than"),
         ("$drey import /dev/zero --encoding bytes", "more than"),
-        ("$drey import bomb.gz", "more than"),
+        ("$drey import bomb.gz --encoding bytes", "more than"),
         ("yes , | tr -d '\\n' | $drey import - --format csv", "more than"),
         ("$drey import rows --resume", "more than"),
         ("$drey backup verify /dev/zero", "archive"),

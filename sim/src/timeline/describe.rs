@@ -99,7 +99,7 @@ pub fn command(command: &Command) -> String {
         Write::System(SystemWrite::CreateIdentity { identity, .. }) => format!("create identity {}", identity.name),
         Write::System(SystemWrite::RevokeIdentity { name }) => format!("revoke identity {name}"),
         Write::System(SystemWrite::Left { member, group }) => format!("left n{member} g{group}"),
-        _ => command.to_string(),
+        write => format!("{} in {}", write.variant_name(), command.bucket),
     }
 }
 

@@ -19,7 +19,7 @@ use crate::machine::reply::entries::{put_plain_entry, take_entry};
 use crate::machine::writes::command_writer::CommandWriter;
 use crate::machine::writes::{batch_op, condition};
 use crate::name::{BucketName, Key};
-use crate::operation::{BatchOp, Condition, OpResult, Reply};
+use crate::operation::{BatchOp, Condition, Entry, OpResult, Reply};
 use crate::types::Version;
 
 pub(super) fn encode_ops(ops: &[BatchOp], out: &mut CommandWriter) {
@@ -103,7 +103,8 @@ pub(super) fn take_results(input: &mut Cursor, with_keys: bool) -> Result<Vec<Op
     let count = take_count(input, BATCH_OPS_MAX, 9)?;
     let mut results = Vec::with_capacity(count);
     for _ in 0..count {
-        let (affected, entry) = (input.u64()?, take_entry(input)?);
+        let affected = input.u64()?;
+        let entry = take_entry(input)?.map(Entry::into_plain);
         results.push(OpResult { affected, entry, keys: if with_keys { take_keys(input)? } else { Vec::new() } });
     }
     if with_keys && !have_keys(&results) {

@@ -158,7 +158,7 @@ impl Model {
 
     pub(super) fn key_value(&self, key: &Bytes, value: &Value) -> KeyValue {
         let Value { created, puts, lease, attributes, .. } = *value;
-        KeyValue { entry: self.entry(key, value), created, puts, lease, attributes }
+        KeyValue { entry: self.entry(key, value).into_plain(), created, puts, lease, attributes }
     }
 
     /// Returns the time at which a key expires that gets the bucket's default now.

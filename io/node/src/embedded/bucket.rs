@@ -310,7 +310,8 @@ impl Bucket {
         let write = Write::Transaction(transaction).checked()?;
         let reply =
             self.node.perform(Operation::Write(Command { bucket: self.name.clone()?, id: None, write })).await?;
-        let TransactionReply { version, branch } = TransactionReply::from_reply(reply)?;
+        let TransactionReply { version, mut branch } = TransactionReply::from_reply(reply)?;
+        branch.recognize_collections();
         Ok((branch, version))
     }
 

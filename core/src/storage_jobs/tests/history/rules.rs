@@ -59,7 +59,7 @@ fn a_key_expires_with_a_version_and_never_comes_back() {
     replica.apply(&[]);
     let partly_expired = Version(replica.version());
     let get = ReadOp::get(name("h"), key("0999"));
-    assert!(matches!(replica.read(get), Ok(Reply::Entry(Some(_)))));
+    assert!(matches!(replica.read(get), Ok(Reply::ExpiryAwaited(_))), "a read waits for the removal");
     replica.wait(0);
     assert_eq!(
         [first.into(), partly_expired.into(), Moment::Now].map(|at| replica.value_at(at, "0999")),

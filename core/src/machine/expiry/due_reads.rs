@@ -3,7 +3,7 @@
 //! Only the log may let a key expire. If a read hid it by a replica's own clock, an earlier renewal could bring it back.
 //! So such a read waits for the leader's next entry, and runs again.
 
-use super::read::Catalog;
+use crate::machine::read::Catalog;
 use crate::name::BucketName;
 use crate::operation::keyspace::{KeyspaceRead, Outcome};
 use crate::operation::{Entry, Moment, ReadOp, Reply};

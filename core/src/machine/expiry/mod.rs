@@ -13,6 +13,8 @@
 //! replaces and cannot remove that value's entry. When it is due, it is dropped: by then the value
 //! has another expiry time, or is gone.
 
+pub(crate) mod due_reads;
+
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
