@@ -44,8 +44,8 @@ mod names_of_the_manual {
     const MINUTE: Duration = Duration::from_secs(60);
 
     fn start(engine: Engine, runtime: RuntimeChoice) -> Result<bool, Box<dyn Error>> {
-        _ = drey_io::set_memory_budget(1 << 30);
-        let config = Config::in_memory().name("n1").listen(":9000").advertise("n1:9000").join(["n2:9000"]);
+        drey_io::set_memory_budget(1 << 30);
+        let config = Config::in_memory().name("n1").listen(":9000").advertise("n1:9000");
         let config = config.initial_members([("n1", "n1:9000")]).cluster_secret_file("secret");
         let node = Node::start_blocking(config.engine(engine).shards(1).runtime(runtime).min_free_disk(0))?;
         drey_io::block_on(node.with_timeout(MINUTE).bucket("default").put("k", "v"))?;
@@ -56,7 +56,7 @@ mod names_of_the_manual {
         node.backup(["default"]).await?;
         node.restore(archive, RestoreOptions::default()).await?;
         node.snapshot(Some("monday")).await?;
-        node.snapshots().await?;
+        node.snapshots()?;
         node.restore_snapshot("monday", RestoreOptions::default()).await?;
         node.delete_snapshot("monday").await
     }
