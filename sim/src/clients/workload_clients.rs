@@ -1,6 +1,7 @@
 //! The clients of the workloads. This file connects them to [`crate::workloads`].
 
-use drey_core::operation::{Command, Operation, ReadOp, Reply, Write, WriteId};
+use drey_core::operation::{Command, Operation, ReadOp, Reply, WriteId};
+use drey_core::placement::SYSTEM_GROUP;
 use drey_core::wire::format::FORMAT;
 use drey_core::{Error, NodeId, RequestId};
 
@@ -47,7 +48,7 @@ impl Clients {
             }
         };
         if let Operation::Write(command) = &request.operation
-            && !matches!(command.write, Write::System(_))
+            && command.group(self.plan.groups) != SYSTEM_GROUP
             && self.lacks_session(client, command.group(self.plan.groups))
         {
             let bucket = command.bucket.clone();

@@ -22,7 +22,7 @@ const RARE_SEEDS_MAX: u64 = 5;
 /// What a simulated node cannot have, or should not, and why.
 const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("raft message", "Foreign", "no peer sends it, and the guard that rejects it is fuzzed"),
-    ("error", "DataLoss", NOT_OF_CORE),
+    ("error", "DataLoss", "only a rare drill outlasts the kept replies"),
     ("error", "Unauthenticated", NOT_OF_CORE),
     ("error", "Explained", NOT_OF_CORE),
     ("fault", "drill interrupted", "calm groups seldom change their leaders"),

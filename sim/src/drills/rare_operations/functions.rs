@@ -15,6 +15,6 @@ pub(super) fn functions(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     client.extended(set("code".into()))?;
     let read = client.succeeds(client.read(ReadOp::Functions { bucket: client.bucket.clone() }))?;
     let reply = client.succeeds(Program { verb: Verb::ExpireField, number: 1 }.request(client.bucket.clone()))?;
-    let has_code = |reply: &Reply| matches!(reply, Reply::Entry(Some(entry)) if entry.value == "code");
-    ensure("reads and tasks have the functions", has_code(&read) && has_code(&reply), (read, reply))
+    let is_read = matches!(&read, Reply::Entry(Some(entry)) if entry.value == "code");
+    ensure("reads and tasks have the functions", is_read && reply == Reply::Task("code".into()), (read, reply))
 }
