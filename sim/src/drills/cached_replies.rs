@@ -50,7 +50,7 @@ fn fill_idempotency_keys(client: &mut DrillClient<'_>, count: &Operation) -> Res
     }
     let other = keyed(count.clone(), &last.to_string(), "something else");
     client.fails("an idempotency key belongs to one request", other, "invalid_argument")?;
-    client.fails("a key outlasts its reply", keyed(count.clone(), "1", "count"), "data_loss")?;
+    client.fails("a key outlasts its reply", keyed(count.clone(), "1", "count"), "reply_lost")?;
     Ok(last)
 }
 
