@@ -131,7 +131,7 @@ unsafe impl GlobalAlloc for BySize {
 ///
 /// # Safety
 /// As for [`GlobalAlloc::realloc`].
-pub(super) unsafe fn move_block(allocator: &impl GlobalAlloc, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+unsafe fn move_block(allocator: &BySize, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
     unsafe {
         let moved = allocator.alloc(Layout::from_size_align_unchecked(size, layout.align()));
         if !moved.is_null() {

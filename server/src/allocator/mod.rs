@@ -5,7 +5,6 @@
 #[cfg(target_os = "linux")]
 mod data_limit;
 mod large_blocks;
-mod thread_cache;
 
 use std::ffi::{c_int, c_long};
 use std::thread;
@@ -16,7 +15,7 @@ use rustix::time::{ClockId, clock_gettime};
 /// Values move through the store: one thread allocates them, another frees them. The system's
 /// allocator does not return such memory to the operating system, mimalloc does.
 #[global_allocator]
-static ALLOCATOR: thread_cache::Cached = thread_cache::Cached;
+static ALLOCATOR: large_blocks::BySize = large_blocks::BySize;
 
 /// How often an idle node returns freed memory.
 const INTERVAL: Duration = Duration::from_secs(1);
