@@ -219,7 +219,7 @@ fn unread_small_replies_use_bounded_memory() {
         assert_small(&cluster);
         drop(attackers);
         let deadline = Instant::now() + TIMEOUT;
-        while cluster.memory(0).0 > MEMORY_AFTERWARDS_MAX {
+        while cluster.memory(0).0 > MEMORY_AFTERWARDS_MAX + cluster.memory_of_further_shards(0) {
             assert!(Instant::now() < deadline, "the idle node keeps {} MiB", cluster.memory(0).0 >> 20);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }

@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// With 128 MiB, clients may hold 8 MiB, and one identity three quarters of that.
 const HELD_BYTES_MAX: u64 = 6 << 20;
 
-/// The memory of a small node that no part counts: its threads, its connections and its allocator.
+/// The memory of a small node with one shard that no part counts: its threads, its connections and its allocator.
 const UNACCOUNTED_BYTES_MAX: u64 = 40 << 20;
 
 /// A small node with two tenants, each with a bucket of its name.
@@ -121,7 +121,8 @@ impl Drop for Node {
     fn drop(&mut self) {
         if !std::thread::panicking() {
             wait_until("memory that is in no part of the budget", || {
-                self.metric("drey_memory_unaccounted_bytes") <= UNACCOUNTED_BYTES_MAX
+                self.metric("drey_memory_unaccounted_bytes")
+                    <= UNACCOUNTED_BYTES_MAX + self.cluster.memory_of_further_shards(0)
             });
         }
     }

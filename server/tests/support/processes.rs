@@ -303,6 +303,13 @@ impl Cluster {
         (bytes("VmRSS:"), bytes("VmHWM:"))
     }
 
+    /// Returns the resident memory that the manual allows for the threads of a node's shards after the first.
+    pub(crate) fn memory_of_further_shards(&self, node: usize) -> u64 {
+        let log = self.log(node);
+        let shards = log.rsplit_once("shards: ").and_then(|(_, rest)| rest.split_once(',')).unwrap().0;
+        (shards.parse::<u64>().unwrap() - 1) * (2 << 20)
+    }
+
     /// Returns the CPU time that a node has used. Unlike the time on a clock, it does not grow with other load.
     pub(crate) fn cpu_time(&self, node: usize) -> Duration {
         let process = self.processes[node].as_ref().unwrap().id();
