@@ -13,6 +13,10 @@ pub fn run_operations(task: &Task, view: &mut Overlay) -> Outcome {
     let mut popped_bytes = 0;
     let mut only_takes = true;
     for operation in Operation::all_of(&task.program) {
+        // Blocked clients get new elements before a later command of the pipeline does.
+        if operation.verb.is_pop() && !reply.is_empty() && view.has_woken() {
+            break;
+        }
         let writes = view.writes();
         let Some(answer) = run(&operation, view, &mut popped_bytes) else { break };
         only_takes &= operation.verb.is_pop() || view.writes() == writes;

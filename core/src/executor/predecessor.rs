@@ -3,7 +3,7 @@
 //! A collection keeps its edited pages from round to round, and the view that has its other pages: the
 //! stored pages of a later view may have another shape. So a chain of such rounds must end, to free both.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use super::source::ViewHead;
 use crate::name::Key;
@@ -17,12 +17,8 @@ const CHAIN_BYTES_MAX: usize = 4 << 20;
 pub(crate) struct Predecessor {
     /// That of its [`Link`](crate::machine::rounds::links::Link).
     pub number: u64,
-    /// When it began to run, on the clock of its group.
+    /// When it began to run, on the clock of its group. The times to live of its entries count from then.
     pub began_ms: u64,
-    /// When it was proposed. The times to live that it has set count from then.
-    pub clock_ms: u64,
-    /// The written keys whose time to live it has not set. Theirs count from `began_ms`.
-    pub(super) kept_ttls: BTreeSet<Key>,
     pub(super) written: BTreeMap<Key, Option<Entry>>,
     pub(super) heads: BTreeMap<Key, ViewHead>,
     pub(super) chain: Chain,

@@ -15,11 +15,12 @@ use crate::error::Error;
 use crate::executor::TaskView;
 use crate::knobs::Knob;
 use crate::limits::{FORMER_VALUE_BYTES_MAX, KEPT_REPLY_BYTES_MAX, TASK_REPLY_BYTES_MAX};
+use crate::machine::CARRIED_TTL;
 use crate::machine::deletions::RoundDeletions;
 use crate::machine::rounds::receipts::{RECEIPT_HEADER_BYTES, Receipt, Receipts};
 use crate::name::BucketName;
 use crate::operation::replication::{ReplicationStep, Token};
-use crate::operation::{Condition, Owner, Write, WriteId};
+use crate::operation::{BatchOp, Condition, Owner, Write, WriteId};
 use crate::small_limits::{self, BATCH_BYTES_MAX, BATCH_OPS_MAX};
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
@@ -106,6 +107,8 @@ pub struct Round {
     pub(crate) executor: ExecutorName,
     pub(crate) group: GroupId,
     pub(crate) moment: Moment,
+    /// How far the Unix time is ahead of the group's clock.
+    pub(crate) unix_offset_ms: i64,
     pub(crate) tasks: Turns<Queued>,
     pub(crate) size: RoundSize,
     /// The format of the cluster.
@@ -152,6 +155,8 @@ pub(crate) struct RoundWrite {
     pub first_expiry_ms: Option<u64>,
     /// The time with which its entry must be stamped, if the round has run ahead.
     pub stamp_ms: Option<u64>,
+    /// The time on the group's clock from which its tasks have counted times to live.
+    began_ms: u64,
     bytes: usize,
 }
 
@@ -165,6 +170,19 @@ impl RoundWrite {
         self.stamp_ms = Some(stamp_ms);
         if self.is_empty() {
             self.edits.compare.clear();
+        }
+    }
+
+    /// Lets the times to live count from the stamp of its entry, so that they end when its tasks meant them to.
+    pub(crate) fn count_ttls_from(&mut self, stamp_ms: u64) {
+        let passed_ms = stamp_ms.saturating_sub(self.began_ms);
+        for step in &mut self.edits.steps {
+            if let Step::Op(BatchOp::Put { ttl_ms: Some(ttl_ms), .. } | BatchOp::Expire { ttl_ms: Some(ttl_ms), .. }) =
+                step
+            {
+                let flag = *ttl_ms & CARRIED_TTL;
+                *ttl_ms = (*ttl_ms & !CARRIED_TTL).saturating_sub(passed_ms).max(1) | flag;
+            }
         }
     }
 
@@ -200,9 +218,9 @@ impl Round {
 
     /// Runs tasks on a view that was current when the shard started the round, or on a later one.
     pub fn run(self, view: Arc<StateView>, interpreter: &mut dyn Interpreter) -> FinishedRound {
-        let Round { executor, group, moment, tasks, size, format, waiters, predecessor: former } = self;
+        let Round { executor, group, moment, unix_offset_ms, tasks, size, format, waiters, predecessor: former } = self;
         let (predecessor, memory_bytes) = (former.as_ref().map(|it| it.number), interpreter.task_memory_bytes());
-        let source = Source::new(
+        let mut source = Source::new(
             view,
             group,
             executor.bucket.clone(),
@@ -211,7 +229,12 @@ impl Round {
             memory_bytes,
             former.unwrap_or_default(),
         );
-        let write = RoundWrite { is_below_bound: source.is_below_bound(), ..RoundWrite::default() };
+        source.unix_offset_ms = unix_offset_ms;
+        let write = RoundWrite {
+            is_below_bound: source.is_below_bound(),
+            began_ms: source.clock().now_ms,
+            ..RoundWrite::default()
+        };
         let mut overlay = Overlay::on(source, waiters, format);
         let (ran, failure, waiters, woken, effects) = Default::default();
         let mut round = FinishedRound {
@@ -229,10 +252,10 @@ impl Round {
         let bytes = round.run_tasks(size, &mut overlay, interpreter).map_err(|error| round.failure = Some(error));
         round.woken = overlay.take_woken();
         round.write.receipts.default_ttl_ms = overlay.assumed_default_ttl_ms().filter(|_| format >= FORMAT_WITH_BOUNDS);
-        if let (Ok(Some(bytes)), Moment::Present(clock_ms) | Moment::BeforeWrite(clock_ms), FORMAT_WITH_BOUNDS..) =
+        if let (Ok(Some(bytes)), Moment::Present(_) | Moment::BeforeWrite(_), FORMAT_WITH_BOUNDS..) =
             (bytes, moment, format)
         {
-            round.effects = overlay.take_effects(clock_ms, bytes);
+            round.effects = overlay.take_effects(bytes);
         }
         round.waiters = overlay.waiters;
         round

@@ -38,6 +38,8 @@ pub(super) struct Source {
     /// The term of the leader whose executor runs this round. A stand-in and a query have no term.
     pub executor_term: Option<Term>,
     moment: Moment,
+    /// How far the Unix time is ahead of the group's clock. A query has none, and needs none.
+    pub unix_offset_ms: i64,
     /// The reads of the current task.
     pub reads: Reads,
     shared: Arc<Shared>,
@@ -191,7 +193,19 @@ impl Source {
         let pages = ReadPages { bytes_max: memory_bytes.min(TASK_PAGE_BYTES_MAX), ..ReadPages::default() };
         let shared = Arc::new(Shared { pages: Mutex::new(pages), meter: Meter::default() });
         let (reads, functions, has_inherited_ttl) = Default::default();
-        Source { view, group, bucket, executor_term, moment, reads, shared, functions, predecessor, has_inherited_ttl }
+        Source {
+            view,
+            group,
+            bucket,
+            executor_term,
+            moment,
+            unix_offset_ms: 0,
+            reads,
+            shared,
+            functions,
+            predecessor,
+            has_inherited_ttl,
+        }
     }
 
     /// Returns the chain that this round continues, if it may go on.
@@ -339,9 +353,7 @@ impl Source {
         if let Some(entry) = self.predecessor.written.get(key).cloned() {
             self.reads.count(key.as_bytes().len() + entry.as_ref().map_or(0, |entry| entry.value.len()))?;
             let Some(mut entry) = entry else { return Ok(None) };
-            let Predecessor { began_ms, clock_ms, kept_ttls, .. } = &self.predecessor;
-            let counted_from_ms = if kept_ttls.contains(key) { *began_ms } else { *clock_ms };
-            let passed_ms = self.moment.clock_ms().saturating_sub(counted_from_ms);
+            let passed_ms = self.clock().now_ms.saturating_sub(self.predecessor.began_ms);
             entry.ttl_ms = entry.ttl_ms.map(|ttl_ms| ttl_ms.saturating_sub(passed_ms).max(1));
             self.has_inherited_ttl |= entry.ttl_ms.is_some();
             // The overlay asks once for each key. As the only owner of the pages, it edits them in place.

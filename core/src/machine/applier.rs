@@ -25,7 +25,7 @@ use crate::machine::reply::sizes::ReplySizes;
 use crate::machine::state::Machine;
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::keyspace::locks::Attributes;
-use crate::operation::{Entry, Reply};
+use crate::operation::{Entry, Reply, Written};
 use crate::store::{Detail, Outline, StoreError};
 use crate::types::{LogIndex, Term, Version};
 use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS};
@@ -104,6 +104,8 @@ pub(super) enum NewValue<'a> {
     Put(&'a ValueRecord),
     /// The same for a write that keeps the time to live of the key, and so also its lease.
     Updated(&'a ValueRecord),
+    /// The same for a write that keeps the value of the key, and sets its time to live.
+    Retimed(&'a ValueRecord),
     /// The same with a lease, or 0, in a bucket with history.
     Leased(&'a ValueRecord, u64),
     /// The same with its attributes.
@@ -119,10 +121,16 @@ impl NewValue<'_> {
         match self {
             NewValue::Put(record)
             | NewValue::Updated(record)
+            | NewValue::Retimed(record)
             | NewValue::Leased(record, _)
             | NewValue::Whole(record, ..) => {
                 let (value, content) = record.shown();
-                RecentKind::put(key, value, record.expiry_ms, content)
+                let written = match self {
+                    NewValue::Updated(_) => Written::Value,
+                    NewValue::Retimed(_) => Written::Ttl,
+                    _ => Written::Both,
+                };
+                RecentKind::put(key, value, record.expiry_ms, content, Some(written))
             }
             NewValue::Delete => RecentKind::Delete(key),
             NewValue::Expire => RecentKind::Expire(key),
@@ -321,6 +329,7 @@ impl<'a> Applier<'a> {
         let new = match new {
             NewValue::Put(record)
             | NewValue::Updated(record)
+            | NewValue::Retimed(record)
             | NewValue::Leased(record, _)
             | NewValue::Whole(record, ..) => Some(record),
             NewValue::Delete | NewValue::Expire => None,

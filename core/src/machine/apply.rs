@@ -44,6 +44,7 @@ type KeptAnswer = (u64, Result<Reply, Error>);
 
 impl Machine {
     /// See [`Machine::apply`].
+    #[cfg_attr(not(any(test, feature = "model")), expect(dead_code, reason = "only tests apply without a store"))]
     pub(crate) fn apply_in_memory(
         &mut self,
         reader: &dyn Read,

@@ -43,6 +43,19 @@ pub struct Change {
     pub kind: ChangeKind,
     /// The entry before the change, if it was requested, existed, and was kept.
     pub previous: Option<Entry>,
+    /// What a put has written. The stored changes of a history do not have that.
+    pub written: Option<Written>,
+}
+
+/// The parts of a key that a put has written, even if they are the same as before.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Written {
+    /// The value. The key has kept its time to live.
+    Value,
+    /// The time to live. The key has kept its value.
+    Ttl,
+    /// The value and the time to live.
+    Both,
 }
 
 /// The kinds of changes.

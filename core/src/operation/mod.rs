@@ -32,7 +32,7 @@ pub use transaction::{
 };
 pub use write::{BatchOp, Condition, WriteId};
 
-pub use changes::{Change, ChangeKind, Changes};
+pub use changes::{Change, ChangeKind, Changes, Written};
 pub use entry::{Content, Entry};
 pub(crate) use needs::SpaceNeeded;
 pub use read::ReadOp;

@@ -20,7 +20,7 @@ pub(crate) async fn of_key(call: &Call, request: KeyHistoryRequest) -> Result<Ke
     let key = (BucketName::new(bucket)?, Key::new(key)?);
     let page = history::of_key(call, convert::read_mode(read)?, key, before_version.map(Version), limit).await?;
     let version = |KeyVersion { version, time_ms, kind, .. }| {
-        let proto::Event { kind, entry, .. } = watch::event(Change { version, kind, previous: None });
+        let proto::Event { kind, entry, .. } = watch::event(Change { version, kind, previous: None, written: None });
         proto::KeyVersion { kind, entry, time_ms }
     };
     Ok(KeyHistoryResponse { versions: page.versions.into_iter().map(version).collect(), more: page.more })

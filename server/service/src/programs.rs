@@ -68,6 +68,9 @@ pub struct Program {
     /// Whether it consists of several transactions, which a bucket with history refuses.
     #[prost(bool, tag = "19")]
     pub is_merged: bool,
+    /// Whether the report must have the keys that its scripts read.
+    #[prost(bool, tag = "20")]
+    pub lists_script_reads: bool,
 }
 
 /// A step of an import, with commands of its source.
@@ -177,6 +180,9 @@ pub struct Report {
     /// The answer to [`Program::begins_watch`], without the names of the keys.
     #[prost(message, repeated, tag = "12")]
     pub watched: Vec<Watch>,
+    /// The answer to [`Program::lists_script_reads`]. An empty key stands for all keys.
+    #[prost(bytes = "bytes", repeated, tag = "13")]
+    pub script_reads: Vec<Bytes>,
 }
 
 #[derive(Message)]

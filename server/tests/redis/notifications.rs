@@ -38,7 +38,13 @@ fn a_subscriber_gets_the_events_of_keys_in_order() {
     {
         expect(&mut subscriber, key, event);
     }
+    expect(&mut subscriber, "b", "expire");
     expect(&mut subscriber, "b", "expired");
+    // A write of the same value is a write.
+    for (line, events) in [("SET d 1", &["set"][..]), ("SET d 1 EX 100", &["set", "expire"]), ("SET d 1", &["set"])] {
+        client.check(line, "+OK");
+        events.iter().for_each(|event| expect(&mut subscriber, "d", event));
+    }
     client.check("SET c 1", "+OK");
     expect(&mut subscriber, "c", "set");
     client.check("FLUSHDB", "+OK");

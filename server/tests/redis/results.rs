@@ -73,3 +73,49 @@ fn scripts_compute_as_in_lua_5_1() {
         client.check(&format!("EVAL \"{script}\" 0"), reply);
     }
 }
+
+#[test]
+fn a_time_of_expiry_is_read_back_as_it_was_set() {
+    let server = Server::start();
+    let mut client = server.connect();
+    let time = 4_000_000_000_123_u64;
+    let slow = "local began = redis.call('PEXPIREAT', 'k', ARGV[1]) for i = 1, 3e5 do began = began + i end return 1";
+    for time in time..time + 10 {
+        client.check(&format!("SET k v PXAT {time}\r\nPEXPIRETIME k"), &format!("+OK :{time}"));
+        client.check(&format!("PEXPIREAT k {time} GT\r\nPEXPIREAT k {time} LT"), ":0 :0");
+        for line in ["RENAME k other", "RENAME other k"] {
+            client.check(line, "+OK");
+        }
+        client.check("PEXPIRETIME k", &format!(":{time}"));
+        client.check(&format!("EVAL \"{slow}\" 0 {}", time + 7), ":1");
+        client.check("PEXPIRETIME k", &format!(":{}", time + 7));
+        client.check(&format!("DEL k\r\nHSET k f v\r\nHPEXPIREAT k {time} FIELDS 1 f"), ":1 :1 *1 :1");
+        client.check("HPEXPIRETIME k FIELDS 1 f", &format!("*1 :{time}"));
+    }
+}
+
+#[test]
+fn a_blocked_client_gets_an_element_before_the_pipeline_that_has_pushed_it() {
+    let server = Server::start();
+    let mut waiter = server.connect();
+    let mut pusher = server.connect();
+    // The first pipeline has only operations, and the second one is interpreted.
+    for (pop, nothing) in [("LPOP q", "$-1"), ("LPOP q 1", "*-1")] {
+        let is_served = |_: &u32| {
+            waiter.send("BLPOP q 1");
+            sleep(Duration::from_millis(200));
+            pusher.send(&format!("RPUSH q x\r\n{pop}"));
+            pusher.expect(":1");
+            let reply = pusher.line();
+            // A round waits only briefly for a woken client, which a busy machine can delay.
+            if reply == nothing {
+                waiter.expect("*2 $1 q $1 x");
+            } else {
+                while pusher.line() != "x" {}
+                waiter.expect("*-1");
+            }
+            reply == nothing
+        };
+        assert!((0..10).find(is_served).is_some(), "{pop}");
+    }
+}

@@ -80,3 +80,13 @@ async fn a_subscriber_gets_the_invalidations_for_writes_on_another_node() {
     cluster.command(0, &["drop", "cache"]);
     assert_eq!(subscriber.reply(), "message __redis__:invalidate $-1");
 }
+
+#[test]
+fn a_key_that_a_script_reads_without_declaring_it_is_not_cached() {
+    let server = Server::start();
+    let mut client = tracking(&server, "");
+    client.check("EVAL_RO \"redis.call('GET', KEYS[1]) return redis.call('EXISTS', 'hidden')\" 1 declared", ":0");
+    expect_invalidation(&mut client, "hidden");
+    server.connect().check("SET declared 1", "+OK");
+    expect_invalidation(&mut client, "declared");
+}

@@ -108,7 +108,7 @@ impl Past {
         let are_inside = found.changes.iter().all(|change| versions.contains(&change.version.0));
         ensure(from <= versions.end && are_inside && found.changes.is_sorted_by_key(|it| it.version), GAP, seen)?;
         let mut changes: ByVersion = SortedMap::new();
-        for change @ Change { version, kind, previous } in &found.changes {
+        for change @ Change { version, kind, previous, .. } in &found.changes {
             let value = if let ChangeKind::Put(entry) = kind { Some(entry.value.clone()) } else { None };
             if let (ChangeKind::Expire(_), Some(previous)) = (kind, previous) {
                 self.expired.push((previous.value.clone(), now_ms));
@@ -335,7 +335,7 @@ mod tests {
     #[test]
     fn a_write_is_in_the_history_if_and_only_if_it_was_committed() {
         let entry = Entry::plain("k".into(), "a".into(), Version(1), None);
-        let changes = vec![Change { version: Version(1), kind: ChangeKind::Put(entry), previous: None }];
+        let changes = vec![Change { version: Version(1), kind: ChangeKind::Put(entry), previous: None, written: None }];
         for (value, version, holds) in
             [("a", Some(1), true), ("b", None, true), ("a", None, false), ("b", Some(1), false)]
         {

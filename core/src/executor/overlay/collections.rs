@@ -81,8 +81,7 @@ impl Overlay {
         }
         self.saved_ttl_ms = ttl_ms;
         self.pending.growth += bytes as i64 - before.unwrap_or(0) as i64;
-        let keeps_ttl = ttl_ms.is_some() && before.is_some() && self.keeps_ttl(key);
-        self.set_head(key, head.exists().then(|| collection.pages.with_head(head)), ttl_ms, keeps_ttl);
+        self.set_head(key, head.exists().then(|| collection.pages.with_head(head)), ttl_ms);
         let (new, edits) = (before.is_none().then_some(collection.kind()), mem::take(&mut collection.edits).into());
         self.push_step(Step::Edit { key: key.clone(), new, event: Bytes::from_static(event.as_bytes()), edits });
         Ok(())
@@ -93,9 +92,8 @@ impl Overlay {
         let ttl_ms = self.entry(from)?.and_then(|entry| entry.ttl_ms);
         let Some(head) = self.head(from).cloned() else { return Ok(false) };
         self.wake(to, head.head.kind);
-        let keeps_ttl = ttl_ms.is_some() && self.keeps_ttl(from);
-        self.set_head(from, None, None, false);
-        self.set_head(to, Some(head), ttl_ms, keeps_ttl);
+        self.set_head(from, None, None);
+        self.set_head(to, Some(head), ttl_ms);
         self.push_step(Step::Rename { from: from.clone(), to: to.clone() });
         Ok(true)
     }
@@ -141,6 +139,11 @@ impl Overlay {
         self.waiters.touch((key.clone(), kind));
     }
 
+    /// Returns whether the round has added elements that blocked clients wait for.
+    pub fn has_woken(&self) -> bool {
+        !self.waiters.touched.is_empty()
+    }
+
     pub(in crate::executor) fn begin_task(&mut self, task: &Task) {
         (self.owner, self.waiter, self.uses_collections) = (Some(task.owner), task.waiter, false);
         (self.is_worker, self.edit_bytes_max, self.head_bytes) = (false, None, 0);
@@ -168,7 +171,7 @@ impl Overlay {
     }
 
     /// Notes the result of the next step, and makes steps of the key's writes so far.
-    fn set_head(&mut self, key: &Key, head: Option<ViewHead>, ttl_ms: Option<u64>, keeps_ttl: bool) {
+    fn set_head(&mut self, key: &Key, head: Option<ViewHead>, ttl_ms: Option<u64>) {
         let earlier = self.pending.by_key.get(key).map(|pending| self.operations_on(key, pending));
         earlier.into_iter().flatten().for_each(|operation| self.push_step(Step::Op(operation)));
         let entry = |ViewHead { head, .. }: &ViewHead| {
@@ -183,7 +186,6 @@ impl Overlay {
                 ttl_changed: false,
                 has_default_ttl: false,
                 is_ttl_carried: false,
-                keeps_ttl,
                 follows_delete: false,
             },
         );

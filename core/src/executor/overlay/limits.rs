@@ -58,6 +58,10 @@ pub trait TaskView {
     /// value in memory.
     fn current_version(&mut self, key: &Key) -> Result<Version, Unread>;
 
+    /// Returns the Unix time from which the times to live of this view count. All rounds of a leader convert alike, so
+    /// a time of expiry is read back as it was set.
+    fn unix_ms(&self) -> u64;
+
     /// Returns whether the bucket has a history.
     fn has_history(&self) -> bool;
 
@@ -175,6 +179,10 @@ impl TaskView for Overlay {
             source.check_has_version(key)?;
         }
         Ok(self.outline(key)?.map_or(Version(0), |entry| entry.version))
+    }
+
+    fn unix_ms(&self) -> u64 {
+        self.clock_ms().saturating_add_signed(self.source.as_ref().map_or(0, |source| source.unix_offset_ms))
     }
 
     fn has_history(&self) -> bool {

@@ -8,6 +8,8 @@ pub(super) mod bound;
 mod collections;
 mod deletions;
 pub(super) mod limits;
+#[cfg(test)]
+mod tests;
 
 use std::collections::btree_map::Entry::{Occupied, Vacant};
 use std::collections::{BTreeMap, BTreeSet};
@@ -72,8 +74,6 @@ pub struct Overlay {
     outlines: BTreeMap<Key, Option<Entry>>,
     savepoint: Savepoint,
     write_count: u64,
-    /// The written keys that still have a time to live from before the round.
-    kept_ttls: BTreeSet<Key>,
     /// See [`TaskView::saved_ttl_ms`].
     saved_ttl_ms: Option<u64>,
     /// The collections among the keys that were read, or that earlier tasks have written.
@@ -120,8 +120,6 @@ struct Pending {
     has_default_ttl: bool,
     /// See [`TaskView::carry_ttl`].
     is_ttl_carried: bool,
-    /// It still has the time to live from before the round.
-    keeps_ttl: bool,
     /// The task has deleted the key before this write. [`Overlay::write`] sets this.
     follows_delete: bool,
 }
@@ -220,7 +218,6 @@ impl Overlay {
                 ttl_changed: true,
                 has_default_ttl,
                 is_ttl_carried: false,
-                keeps_ttl: false,
                 follows_delete: false,
             },
         );
@@ -235,7 +232,6 @@ impl Overlay {
         let of_ttl = |pending: &Pending| (pending.ttl_changed, pending.has_default_ttl, pending.is_ttl_carried);
         let (ttl_changed, has_default_ttl, is_ttl_carried) =
             self.pending.by_key.get(key).map(of_ttl).unwrap_or_default();
-        let keeps_ttl = before.ttl_ms.is_some() && self.keeps_ttl(key);
         let entry = Some(Entry { value, content: Content::Value, ..before });
         self.write(
             key,
@@ -246,19 +242,10 @@ impl Overlay {
                 ttl_changed,
                 has_default_ttl,
                 is_ttl_carried,
-                keeps_ttl,
                 follows_delete: false,
             },
         );
         Ok(())
-    }
-
-    /// Returns whether the time to live of a key is from before the round.
-    fn keeps_ttl(&self, key: &Key) -> bool {
-        match self.pending.by_key.get(key) {
-            Some(pending) => pending.keeps_ttl,
-            None => !self.written.contains_key(key) || self.kept_ttls.contains(key),
-        }
     }
 
     /// Sets the time to live of a key. Returns whether the key exists.
@@ -276,7 +263,6 @@ impl Overlay {
                 ttl_changed: true,
                 has_default_ttl: false,
                 is_ttl_carried: false,
-                keeps_ttl: false,
                 follows_delete: false,
             },
         );
@@ -302,7 +288,6 @@ impl Overlay {
                     ttl_changed: true,
                     has_default_ttl: false,
                     is_ttl_carried: false,
-                    keeps_ttl: false,
                     follows_delete: false,
                 },
             );
@@ -424,13 +409,17 @@ impl Overlay {
     }
 
     /// Returns the effects of a round that has read and written so many bytes, if another may run on them.
-    pub(super) fn take_effects(&mut self, clock_ms: u64, bytes: usize) -> Option<Predecessor> {
+    pub(super) fn take_effects(&mut self, bytes: usize) -> Option<Predecessor> {
         // The next view would not show how much of its reserve a full bucket has left.
         let chain = self.source.as_ref().filter(|_| self.full_bucket.is_none())?.chain()?.extended(bytes)?;
         let (written, mut heads) = (std::mem::take(&mut self.written), std::mem::take(&mut self.heads));
         heads.retain(|key, _| written.contains_key(key));
-        let kept_ttls = std::mem::take(&mut self.kept_ttls);
-        Some(Predecessor { number: 0, began_ms: clock_ms, clock_ms, kept_ttls, written, heads, chain })
+        Some(Predecessor { number: 0, began_ms: self.clock_ms(), written, heads, chain })
+    }
+
+    /// Returns the time on the group's clock from which all times to live of this view count.
+    pub(super) fn clock_ms(&self) -> u64 {
+        self.source.as_ref().map_or(0, |source| source.clock().now_ms)
     }
 
     /// Returns whether the current task writes a key that an earlier one of the round has written.
@@ -456,14 +445,10 @@ impl Overlay {
             (std::mem::take(&mut self.pending), std::mem::take(&mut self.steps));
         steps.extend(operations.into_iter().map(Step::Op));
         self.passing_keys.clear();
-        for (key, Pending { entry, head, keeps_ttl, .. }) in by_key {
+        for (key, Pending { entry, head, .. }) in by_key {
             if entry.is_none() && self.version(&key).is_none_or(|version| version == Version(0)) {
                 self.passing_keys.push(key.clone());
             }
-            match keeps_ttl {
-                true => self.kept_ttls.insert(key.clone()),
-                false => self.kept_ttls.remove(&key),
-            };
             match head {
                 Some(head) => self.heads.insert(key.clone(), head),
                 None => self.heads.remove(&key),
@@ -474,68 +459,5 @@ impl Overlay {
         self.uses_collections |= puts && is_admitted == Some(true);
         self.set_savepoint();
         Edits { adds_data: is_admitted.map_or(growth > 0 || puts, |is_admitted| !is_admitted), compare, steps }
-    }
-}
-
-#[cfg(test)]
-#[allow(clippy::unwrap_used)]
-mod tests {
-    use super::*;
-
-    fn key(name: &'static str) -> Key {
-        Key::new(name).unwrap()
-    }
-
-    fn overlay() -> Overlay {
-        let entry = |name: &'static str, ttl_ms| Some(Entry::plain(name.into(), "1".into(), Version(7), ttl_ms));
-        let mut overlay = Overlay::default();
-        overlay.add_entries(vec![key("a"), key("b"), key("c")], vec![entry("a", Some(500)), entry("b", None), None]);
-        overlay
-    }
-
-    #[test]
-    fn each_changed_key_gets_one_write_that_keeps_its_other_properties() {
-        let mut overlay = overlay();
-        overlay.replace(&key("a"), "2".into()).unwrap();
-        assert_eq!(overlay.entry(&key("a")).unwrap().unwrap().ttl_ms, Some(500));
-        assert_eq!(overlay.expire(&key("b"), Some(9)), Ok(true));
-        overlay.replace(&key("c"), "new".into()).unwrap();
-        assert_eq!(overlay.delete(&key("c")), Ok(true));
-        overlay.put(&key("d"), "blind".into(), None);
-        let (a, b, d) = (key("a"), key("b"), key("d"));
-        let operations = [
-            BatchOp::Replace { key: a, value: "2".into() },
-            BatchOp::Expire { key: b, ttl_ms: Some(9) },
-            BatchOp::Put { key: d, value: "blind".into(), ttl_ms: None },
-        ];
-        assert_eq!(overlay.operations(), operations);
-        let compared: Vec<_> = overlay.comparisons().collect();
-        let versions = [("a", 7), ("b", 7), ("c", 0)];
-        assert_eq!(compared, versions.map(|(name, version)| (key(name), Condition::VersionIs(Version(version)))));
-    }
-
-    #[test]
-    fn a_roll_back_returns_to_the_last_savepoint() {
-        let mut overlay = overlay();
-        overlay.put(&key("a"), "kept".into(), None);
-        let (operations, bytes) = (overlay.operations(), overlay.pending_bytes());
-        overlay.set_savepoint();
-        for value in ["lost", "also lost", "lost again"] {
-            overlay.put(&key("a"), value.into(), Some(5));
-            overlay.put(&key("c"), value.into(), None);
-            assert_eq!(overlay.delete(&key("b")), Ok(value != "also lost"));
-            if value != "lost" {
-                overlay.roll_back();
-                assert_eq!((overlay.operations(), overlay.pending_bytes()), (operations.clone(), bytes));
-            }
-        }
-    }
-
-    #[test]
-    fn keys_that_were_not_read_are_reported() {
-        let mut overlay = overlay();
-        assert_eq!(overlay.entry(&key("x")), Err(Unread));
-        assert_eq!(overlay.delete(&key("y")), Err(Unread));
-        assert_eq!(overlay.take_unread(), [key("x"), key("y")]);
     }
 }

@@ -16,6 +16,7 @@ use crate::machine::evaluator::Conditional;
 use crate::machine::feed::RecentKind;
 use crate::machine::record::{Lineage, ValueRecord};
 use crate::name::{BucketName, Key};
+use crate::operation::Written;
 use crate::operation::{BatchOp, Content, Reply};
 use crate::store::StoreError;
 use crate::types::Version;
@@ -252,7 +253,7 @@ impl Applier<'_> {
         let summary = opened.summaries.front().cloned().unwrap_or_else(|| head.summary());
         let key = store_key.slice(target.data.len()..);
         let value = Summary { event, ..summary }.to_value();
-        let kind = RecentKind::put(key, value, *expiry_ms, Content::Collection);
+        let kind = RecentKind::put(key, value, *expiry_ms, Content::Collection, Some(Written::Value));
         self.note_kind(target, store_key, kind, *version)?;
         if !head.exists() {
             // A collection that one write creates and empties is never stored.

@@ -38,7 +38,8 @@ impl Item for Change {
             RecentKind::Clear => ChangeKind::Clear,
             RecentKind::Drop => ChangeKind::Drop,
         };
-        Change { version: change.version, kind, previous }
+        let written = if let RecentKind::Put { written, .. } = change.kind { written } else { None };
+        Change { version: change.version, kind, previous, written }
     }
 
     fn bytes(&self) -> usize {

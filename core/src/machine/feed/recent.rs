@@ -16,7 +16,7 @@ use crate::limits::BUCKETS_PER_GROUP_MAX;
 use crate::machine::entry::Stamp;
 use crate::machine::record::{Lineage, StoredRecord, ValueRecord};
 use crate::name::BucketName;
-use crate::operation::Content;
+use crate::operation::{Content, Written};
 use crate::sorted::SortedMap;
 use crate::types::Version;
 
@@ -63,7 +63,7 @@ pub(crate) struct RecentChange {
 /// See [`ChangeKind`](crate::operation::ChangeKind).
 #[derive(Clone, Debug)]
 pub(crate) enum RecentKind {
-    Put { key: Bytes, value: Bytes, expiry_ms: Option<NonZeroU64>, content: Content },
+    Put { key: Bytes, value: Bytes, expiry_ms: Option<NonZeroU64>, content: Content, written: Option<Written> },
     Delete(Bytes),
     Expire(Bytes),
     Clear,
@@ -72,9 +72,15 @@ pub(crate) enum RecentKind {
 
 impl RecentKind {
     /// No key expires at 0. So the time needs no tag, whose place the content takes.
-    pub(in crate::machine) fn put(key: Bytes, value: Bytes, expiry_ms: Option<u64>, content: Content) -> RecentKind {
+    pub(in crate::machine) fn put(
+        key: Bytes,
+        value: Bytes,
+        expiry_ms: Option<u64>,
+        content: Content,
+        written: Option<Written>,
+    ) -> RecentKind {
         let expiry_ms = expiry_ms.map(|expiry_ms| NonZeroU64::new(expiry_ms).unwrap_or(NonZeroU64::MIN));
-        RecentKind::Put { key, value, expiry_ms, content }
+        RecentKind::Put { key, value, expiry_ms, content, written }
     }
 }
 
@@ -265,6 +271,7 @@ mod tests {
                 value: vec![0; 1_000_000].into(),
                 expiry_ms: None,
                 content: Content::Value,
+                written: None,
             };
             let change = RecentChange {
                 bucket: BucketName::DEFAULT,

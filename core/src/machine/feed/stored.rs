@@ -42,7 +42,7 @@ impl Past<'_> {
         let (kind, lineage) = match listed.kind {
             Kind::Put => {
                 let StoredRecord { header, value } = self.written_by(listed)?;
-                (RecentKind::put(key, value, header.expiry_ms, Content::Value), header.lineage)
+                (RecentKind::put(key, value, header.expiry_ms, Content::Value, None), header.lineage)
             }
             Kind::Delete => (RecentKind::Delete(key), Lineage::default()),
             Kind::Expire => (RecentKind::Expire(key), Lineage::default()),

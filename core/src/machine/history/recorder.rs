@@ -171,7 +171,11 @@ impl Applier<'_> {
         let old = stored.clone().map(|bytes| StoredRecord::decode(store_key, bytes)).transpose()?;
         let old = old.filter(|old| old.header.lives_at(target.hidden_ms));
         let kind = match new {
-            NewValue::Put(_) | NewValue::Updated(_) | NewValue::Leased(..) | NewValue::Whole(..) => Kind::Put,
+            NewValue::Put(_)
+            | NewValue::Retimed(_)
+            | NewValue::Updated(_)
+            | NewValue::Leased(..)
+            | NewValue::Whole(..) => Kind::Put,
             NewValue::Delete => Kind::Delete,
             NewValue::Expire => Kind::Expire,
         };
@@ -185,11 +189,15 @@ impl Applier<'_> {
             NewValue::Whole(_, lease, &attributes) => Lineage { attributes, ..before.next(lease) },
             NewValue::Updated(_) => before.next(before.lease),
             // A lock is advisory: a put of another protocol does not take it from its holder.
-            NewValue::Put(_) | NewValue::Leased(_, 0) if before.attributes.lock.is_some() => before.next(before.lease),
+            NewValue::Put(_) | NewValue::Retimed(_) | NewValue::Leased(_, 0) if before.attributes.lock.is_some() => {
+                before.next(before.lease)
+            }
             NewValue::Leased(_, lease) => before.next(lease),
             // A restore writes each key once more, which must not make it permanent.
-            NewValue::Put(_) if before.lease != 0 && is_unfinished(target.name) => before.next(before.lease),
-            NewValue::Put(_) => before.next(0),
+            NewValue::Put(_) | NewValue::Retimed(_) if before.lease != 0 && is_unfinished(target.name) => {
+                before.next(before.lease)
+            }
+            NewValue::Put(_) | NewValue::Retimed(_) => before.next(0),
             NewValue::Delete | NewValue::Expire => Lineage::default(),
         };
         self.move_between_leases(target.name, &change.key, before.lease, lineage.lease);

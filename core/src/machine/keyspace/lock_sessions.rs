@@ -147,7 +147,9 @@ impl Applier<'_> {
         new: NewValue,
     ) -> Result<Option<ValueRecord>, StoreError> {
         match new {
-            NewValue::Put(record @ ValueRecord { has_client_ttl: Some(false), .. }) | NewValue::Leased(record, 0)
+            NewValue::Put(record @ ValueRecord { has_client_ttl: Some(false), .. })
+            | NewValue::Retimed(record @ ValueRecord { has_client_ttl: Some(false), .. })
+            | NewValue::Leased(record, 0)
                 if record.expiry_ms.is_some() && self.is_locked(target, &store_key[target.data.len()..])? =>
             {
                 Ok(Some(ValueRecord { expiry_ms: None, ..record.clone() }))

@@ -296,7 +296,7 @@ impl Applier<'_> {
                     batch.target,
                     batch.target.store_key(key),
                     existing.expiry_ms,
-                    NewValue::Put(&record),
+                    NewValue::Retimed(&record),
                     batch.version,
                 )?;
                 Ok(affected(1))

@@ -62,7 +62,7 @@ impl Applier<'_> {
                 has_client_ttl: Some(ttl_ms.is_some()),
                 ..record
             };
-            self.change(&target, target.store_key(key), existing.expiry_ms, NewValue::Put(&record), version)?;
+            self.change(&target, target.store_key(key), existing.expiry_ms, NewValue::Retimed(&record), version)?;
         }
         Ok(Reply::Expire { applied, existed, version: self.version_of(&target) })
     }

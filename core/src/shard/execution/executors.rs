@@ -331,7 +331,18 @@ impl Shard {
             };
             let moment = write_ms.map_or(present, Moment::Future);
             let predecessor = executor.predecessor.take();
-            let round = Round { executor: name.clone(), group, moment, tasks, size, format, waiters, predecessor };
+            let unix_offset_ms = self.execution.unix_offsets.of(group, replica.raft.term(), now, clock_ms);
+            let round = Round {
+                executor: name.clone(),
+                group,
+                moment,
+                unix_offset_ms,
+                tasks,
+                size,
+                format,
+                waiters,
+                predecessor,
+            };
             self.execution.rounds.push(round);
             executor.step = Step::Running(write_ms);
         }
@@ -342,7 +353,7 @@ impl Shard {
             executor: name,
             mut ran,
             rest,
-            write,
+            mut write,
             waiters,
             woken,
             predecessor,
@@ -386,10 +397,7 @@ impl Shard {
             executor.look_ahead.proposed(clock_ms, write.first_expiry_ms);
             let may_overlap = name.term.is_some() && executor.wants_overlaps();
             let effects = effects.filter(|effects| may_overlap && clock_ms <= effects.began_ms + PREDECESSOR_MS_MAX);
-            let effects = effects.map(|mut effects| {
-                effects.clock_ms = clock_ms;
-                effects
-            });
+            write.count_ttls_from(clock_ms);
             self.begin_commit(now, &name, Proposal { ran, write, predecessor, effects }, out);
         }
     }

@@ -11,6 +11,7 @@ mod executors;
 mod logged_rounds;
 mod look_ahead;
 mod sessions;
+mod unix_offsets;
 
 use std::collections::BTreeSet;
 use std::mem;
@@ -55,6 +56,7 @@ pub(super) struct Execution {
     executors: SortedMap<ExecutorName, executors::Executor>,
     fenced_groups: BTreeSet<GroupId>,
     proposed_rounds: u64,
+    unix_offsets: unix_offsets::UnixOffsets,
     /// The shard's own requests, and their answers.
     purposes: SortedMap<RequestId, Purpose>,
     pub answers: Vec<(RequestId, Result<Reply, Error>)>,
@@ -81,6 +83,7 @@ impl Execution {
             sessions,
             executors,
             fenced_groups,
+            unix_offsets: _,
             purposes,
             answers,
             finished,

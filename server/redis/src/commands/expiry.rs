@@ -1,5 +1,4 @@
-//! Commands on times to live. Absolute times refer to the wall clock of the node that runs the
-//! command.
+//! Commands on times to live. Absolute times refer to the wall clock of the bucket's leader.
 
 use bytes::Bytes;
 use drey_core::executor::TaskView;
@@ -20,7 +19,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "1.0.0",
         "Returns the time to live in seconds: -1 if the key does not expire, -2 if it does not exist.",
         Keys::First(1),
-        Action::Read(|_, found| Ok(ttl(&found[0], Unit::SECONDS))),
+        Action::Read(|_, found| Ok(ttl(found[0].as_ref(), Unit::SECONDS, 0))),
     ),
     Command::new(
         "PTTL",
@@ -28,7 +27,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "2.6.0",
         "Returns the time to live in milliseconds: -1 if the key does not expire, -2 if it does not exist.",
         Keys::First(1),
-        Action::Read(|_, found| Ok(ttl(&found[0], Unit::MILLISECONDS))),
+        Action::Read(|_, found| Ok(ttl(found[0].as_ref(), Unit::MILLISECONDS, 0))),
     ),
     Command::new(
         "EXPIRETIME",
@@ -36,7 +35,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "7.0.0",
         "Returns when a key expires, as a Unix time in seconds.",
         Keys::First(1),
-        Action::Read(|_, found| Ok(ttl(&found[0], Unit::UNIX_SECONDS))),
+        Action::Query(|arguments, view| expiry_time(arguments, view, Unit::UNIX_SECONDS)),
     ),
     Command::new(
         "PEXPIRETIME",
@@ -44,7 +43,7 @@ pub(super) static COMMANDS: &[Command] = &[
         "7.0.0",
         "Returns when a key expires, as a Unix time in milliseconds.",
         Keys::First(1),
-        Action::Read(|_, found| Ok(ttl(&found[0], Unit::UNIX_MILLISECONDS))),
+        Action::Query(|arguments, view| expiry_time(arguments, view, Unit::UNIX_MILLISECONDS)),
     ),
     Command::new(
         "EXPIRE",
@@ -92,12 +91,17 @@ pub(super) static COMMANDS: &[Command] = &[
 const OPTION_CHARS_MAX: usize = 32;
 
 /// Returns the remaining time to live of a key, or the time at which it expires.
-fn ttl(found: &Option<Entry>, unit: Unit) -> Value {
+fn ttl(found: Option<&Entry>, unit: Unit, unix_ms: u64) -> Value {
     Value::Integer(match found {
         None => -2,
         Some(Entry { ttl_ms: None, .. }) => -1,
-        Some(Entry { ttl_ms: Some(ttl_ms), .. }) => unit.of_ttl(*ttl_ms),
+        Some(Entry { ttl_ms: Some(ttl_ms), .. }) => unit.of_ttl(*ttl_ms, unix_ms),
     })
+}
+
+fn expiry_time(arguments: &[Bytes], view: &mut Overlay, unit: Unit) -> Result<Value, Stop> {
+    let unix_ms = view.unix_ms();
+    Ok(ttl(view.outline(&key(&arguments[0])?)?, unit, unix_ms))
 }
 
 /// The condition for a new time to live.
@@ -140,7 +144,8 @@ impl When {
 
 fn expire(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let key = key(&arguments[0])?;
-    let expiry = unit.expiry(&arguments[1], command)?;
+    let Some(unix_ms) = direct.unix_ms_for(unit) else { return Ok(Outcome::NeedsView) };
+    let expiry = unit.expiry(&arguments[1], command, unix_ms)?;
     let when = When::parse(&arguments[2..])?;
     if when != When::default() {
         let Some(entry) = &direct.first_entry else { return Ok(Outcome::NeedsRead) };

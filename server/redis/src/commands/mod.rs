@@ -186,6 +186,15 @@ pub(crate) struct Direct {
     pub failure: Vec<BatchOp>,
     /// The entry of the command's key, after [`Outcome::NeedsRead`].
     first_entry: Option<Option<Entry>>,
+    /// The Unix time from which its times to live count, on a view.
+    unix_ms: Option<u64>,
+}
+
+impl Direct {
+    /// Returns the present time for a unit, unless that needs [`Outcome::NeedsView`].
+    fn unix_ms_for(&self, unit: options::Unit) -> Option<u64> {
+        if unit.is_absolute { self.unix_ms } else { Some(0) }
+    }
 }
 
 /// The way in which the reply to a command follows from the results of its operations.
@@ -193,6 +202,8 @@ pub(crate) struct Direct {
 pub(crate) enum Outcome {
     /// These arguments need a read first.
     NeedsRead,
+    /// These arguments have a Unix time, which only the leader's view converts exactly.
+    NeedsView,
     /// `OK`, or null if the comparison failed.
     Done,
     /// Whether the comparison was true.
@@ -215,7 +226,7 @@ impl Outcome {
         let entry = |result: Option<&OpResult>| result.and_then(|result| result.entry.clone());
         match self {
             Outcome::Done if succeeded => Value::OK,
-            Outcome::Done | Outcome::NeedsRead | Outcome::Read => Value::Null,
+            Outcome::Done | Outcome::NeedsRead | Outcome::NeedsView | Outcome::Read => Value::Null,
             Outcome::Applied => Value::Integer(succeeded.into()),
             Outcome::Count => Value::Integer(results.iter().map(|result| result.affected as i64).sum()),
             Outcome::Value => Value::of_bytes(entry(results.first()).map(|entry| entry.value)),
@@ -314,8 +325,7 @@ impl Command {
 
     /// Returns whether the command is an [`Action::Read`] that needs no more of a value than its type and its size.
     pub(crate) fn reads_outlines(&self) -> bool {
-        matches!(self.name, "TYPE" | "STRLEN" | "MEMORY" | "TTL" | "PTTL" | "EXPIRETIME" | "PEXPIRETIME")
-            || !self.needs_values()
+        matches!(self.name, "TYPE" | "STRLEN" | "MEMORY" | "TTL" | "PTTL") || !self.needs_values()
     }
 
     /// Returns whether the command is an [`Action::Read`] that only strings have.

@@ -13,7 +13,7 @@ use crate::refusal::Refusal;
 use crate::value::Value;
 
 pub(super) fn run(plan: Plan, arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
-    let mut direct = Direct::default();
+    let mut direct = Direct { unix_ms: Some(view.unix_ms()), ..Direct::default() };
     let mut outcome = plan(arguments, &mut direct)?;
     if outcome == Outcome::NeedsRead {
         direct.first_entry = Some(view.outline(&key(&arguments[0])?)?.cloned());

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use drey_core::limits::{TTL_MS_MAX, VALUE_BYTES_MAX};
-use drey_node::runtime;
 
 use crate::refusal::Refusal;
 
@@ -40,8 +39,8 @@ pub(super) enum Expiry {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Unit {
     milliseconds: i64,
-    /// Whether the time counts from the Unix epoch, on this node's clock, instead of from now on.
-    is_absolute: bool,
+    /// Whether the time counts from the Unix epoch, instead of from now on.
+    pub is_absolute: bool,
 }
 
 impl Unit {
@@ -61,11 +60,11 @@ impl Unit {
         units.into_iter().find(|(name, _)| is(option, name)).map(|(_, unit)| unit)
     }
 
-    /// Converts a time in this unit.
-    pub(super) fn expiry(self, time: &[u8], command: &str) -> Result<Expiry, Refusal> {
+    /// Converts a time in this unit. Only an absolute one needs `unix_ms`, the present time.
+    pub(super) fn expiry(self, time: &[u8], command: &str, unix_ms: u64) -> Result<Expiry, Refusal> {
         let invalid = || Refusal::error(format_args!("invalid expire time in '{}' command", command.to_lowercase()));
         let time_ms = integer(time)?.checked_mul(self.milliseconds).ok_or_else(invalid)?;
-        let now_ms = if self.is_absolute { runtime::now().wall_ms as i64 } else { 0 };
+        let now_ms = if self.is_absolute { unix_ms as i64 } else { 0 };
         match u64::try_from(time_ms.checked_sub(now_ms).ok_or_else(invalid)?) {
             Ok(ttl_ms @ 1..=TTL_MS_MAX) => Ok(Expiry::In(ttl_ms)),
             Ok(0) | Err(_) => Ok(Expiry::Past),
@@ -78,19 +77,19 @@ impl Unit {
 
     /// Returns the remaining time to live of a key, or the time at which it expires, rounded as in
     /// Redis.
-    pub(super) fn of_ttl(self, ttl_ms: u64) -> i64 {
-        let now_ms = if self.is_absolute { runtime::now().wall_ms } else { 0 };
+    pub(super) fn of_ttl(self, ttl_ms: u64, unix_ms: u64) -> i64 {
+        let now_ms = if self.is_absolute { unix_ms } else { 0 };
         let time_ms = (now_ms + ttl_ms) as i64;
         (time_ms + self.milliseconds / 2) / self.milliseconds
     }
 
     /// Converts a time as [`Self::expiry`] does, but refuses times that are not positive.
-    pub(super) fn positive_expiry(self, time: &[u8], command: &str) -> Result<Expiry, Refusal> {
+    pub(super) fn positive_expiry(self, time: &[u8], command: &str, unix_ms: u64) -> Result<Expiry, Refusal> {
         if integer(time)? <= 0 {
             let command = command.to_lowercase();
             return Err(Refusal::error(format_args!("invalid expire time in '{command}' command")));
         }
-        self.expiry(time, command)
+        self.expiry(time, command, unix_ms)
     }
 }
 
@@ -110,12 +109,12 @@ mod tests {
 
     #[test]
     fn times_are_counted_from_now_on() {
-        let now_s = (runtime::now().wall_ms / 1_000).to_string();
-        assert_eq!(Unit::SECONDS.expiry(b"2", "EXPIRE"), Ok(Expiry::In(2_000)));
-        assert_eq!(Unit::SECONDS.expiry(b"-2", "EXPIRE"), Ok(Expiry::Past));
-        assert_eq!(Unit::UNIX_SECONDS.expiry(now_s.as_bytes(), "EXPIREAT"), Ok(Expiry::Past));
+        assert_eq!(Unit::SECONDS.expiry(b"2", "EXPIRE", 7_000), Ok(Expiry::In(2_000)));
+        assert_eq!(Unit::SECONDS.expiry(b"-2", "EXPIRE", 7_000), Ok(Expiry::Past));
+        assert_eq!(Unit::UNIX_SECONDS.expiry(b"7", "EXPIREAT", 7_000), Ok(Expiry::Past));
+        assert_eq!(Unit::UNIX_SECONDS.expiry(b"8", "EXPIREAT", 7_000), Ok(Expiry::In(1_000)));
         for time in ["9223372036854775807", "-9223372036854775808", "10000000000"] {
-            let refused = Unit::SECONDS.expiry(time.as_bytes(), "EXPIRE").unwrap_err().to_string();
+            let refused = Unit::SECONDS.expiry(time.as_bytes(), "EXPIRE", 7_000).unwrap_err().to_string();
             assert!(refused.starts_with("ERR invalid expire time in 'expire' command"), "{refused}");
         }
     }

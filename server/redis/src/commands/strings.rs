@@ -1,6 +1,7 @@
 //! Commands on values.
 
 use bytes::Bytes;
+use drey_core::executor::TaskView;
 use drey_core::name::Key;
 use drey_core::operation::{BatchOp, Condition, Entry};
 use drey_service::Overlay;
@@ -198,22 +199,22 @@ pub(super) fn read_texts(command: &str, arguments: &[Bytes], view: &mut Overlay)
 
 /// The options after key and value.
 #[derive(Clone, Copy, Debug, Default)]
-struct SetOptions {
-    expiry: Option<Expiry>,
+struct SetOptions<'a> {
+    expiry: Option<(Unit, &'a Bytes)>,
     keeps_ttl: bool,
     /// Whether the key must exist, or must not.
     exists: Option<bool>,
     returns_previous: bool,
 }
 
-impl SetOptions {
-    fn parse(arguments: &[Bytes]) -> Result<SetOptions, Refusal> {
+impl SetOptions<'_> {
+    fn parse(arguments: &[Bytes]) -> Result<SetOptions<'_>, Refusal> {
         let mut set = SetOptions::default();
         // The short form for people: SET key value 300.
         if let [seconds] = arguments
             && seconds.first().is_some_and(|first| first.is_ascii_digit() || *first == b'-')
         {
-            set.expiry = Some(Unit::SECONDS.positive_expiry(seconds, "SET")?);
+            set.expiry = Some((Unit::SECONDS, seconds));
             return Ok(set);
         }
         let mut rest = arguments.iter();
@@ -231,7 +232,7 @@ impl SetOptions {
                 && !has_ttl
             {
                 let time = rest.next().ok_or(Refusal::SYNTAX)?;
-                set.expiry = Some(unit.positive_expiry(time, "SET")?);
+                set.expiry = Some((unit, time));
             } else {
                 return Err(Refusal::SYNTAX);
             }
@@ -243,6 +244,11 @@ impl SetOptions {
 fn set(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let (key, value) = (key(&arguments[0])?, value(&arguments[1])?);
     let set = SetOptions::parse(&arguments[2..])?;
+    let mut expiry = None;
+    if let Some((unit, time)) = set.expiry {
+        let Some(unix_ms) = direct.unix_ms_for(unit) else { return Ok(Outcome::NeedsView) };
+        expiry = Some(unit.positive_expiry(time, "SET", unix_ms)?);
+    }
     if let Some(exists) = set.exists {
         direct.compare.push((key.clone(), Condition::Exists(exists)));
     }
@@ -252,7 +258,7 @@ fn set(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
             direct.failure.push(BatchOp::Get { key: key.clone() });
         }
     }
-    direct.success.push(match set.expiry {
+    direct.success.push(match expiry {
         _ if set.keeps_ttl => BatchOp::Replace { key, value },
         Some(Expiry::Past) => BatchOp::Delete { key },
         Some(Expiry::In(ttl_ms)) => BatchOp::Put { key, value, ttl_ms: Some(ttl_ms) },
@@ -263,7 +269,7 @@ fn set(arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
 
 fn setex(unit: Unit, command: &str, arguments: &[Bytes], direct: &mut Direct) -> Result<Outcome, Refusal> {
     let (key, value) = (key(&arguments[0])?, value(&arguments[2])?);
-    direct.success.push(match unit.positive_expiry(&arguments[1], command)? {
+    direct.success.push(match unit.positive_expiry(&arguments[1], command, 0)? {
         Expiry::In(ttl_ms) => BatchOp::Put { key, value, ttl_ms: Some(ttl_ms) },
         Expiry::Past => BatchOp::Delete { key },
     });
@@ -291,7 +297,7 @@ fn getex(arguments: &[Bytes], view: &mut Overlay) -> Result<Value, Stop> {
         [option] if is(option, "PERSIST") => Some(None),
         [option, time] => {
             let unit = Unit::of_option(option).ok_or(Refusal::SYNTAX)?;
-            Some(Some(unit.positive_expiry(time, "GETEX")?))
+            Some(Some(unit.positive_expiry(time, "GETEX", view.unix_ms())?))
         }
         _ => return Err(Refusal::SYNTAX.into()),
     };

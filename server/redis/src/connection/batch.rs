@@ -8,6 +8,8 @@
 //! separates the one that fails from the others. If they are too large for one write, they run in
 //! two parts.
 
+use std::cell::RefCell;
+
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::limits::GET_MANY_KEYS_MAX;
@@ -48,6 +50,8 @@ pub(crate) struct Batch<'a> {
     pub unsent_pops: Option<&'a UnsentPops>,
     /// Whether it is the first transaction after a pop, in which workers note their jobs.
     pub follows_pop: bool,
+    /// Gets the keys that its scripts read, if the client caches their replies.
+    pub script_reads: Option<&'a RefCell<Vec<Bytes>>>,
 }
 
 impl Batch<'_> {
@@ -249,7 +253,7 @@ fn plan(batch: Batch<'_>) -> Option<Planned> {
         };
         let is_alone = invocations.len() == 1 && watched.is_empty();
         match outcome {
-            Ok(Outcome::NeedsRead) => return None,
+            Ok(Outcome::NeedsRead | Outcome::NeedsView) => return None,
             Ok(_) if !direct.compare.is_empty() && !is_alone => return None,
             Ok(outcome) => outcomes.push(Ok((outcome, direct.success.len() - before))),
             Err(refusal) if batch.fails_at(&refusal) => return None,

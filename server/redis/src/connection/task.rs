@@ -70,7 +70,10 @@ pub(crate) async fn execute(call: &Call, batch: Batch<'_>) -> Result<Option<Vec<
         return Ok(Some(refusals));
     }
     let mut encoded = Encoded::new(call, batch, program, sources).await?;
-    let report = encoded.complete(call, batch.bucket, None, unsent_pops_of(batch)).await?;
+    let mut report = encoded.complete(call, batch.bucket, None, unsent_pops_of(batch)).await?;
+    if let Some(script_reads) = batch.script_reads {
+        script_reads.borrow_mut().append(&mut report.script_reads);
+    }
     encoded.replies_in(report)
 }
 
@@ -85,6 +88,7 @@ pub(super) async fn begin_watch(call: &Call, bucket: &BucketName, keys: &mut [Wa
         is_merged: false,
         unsent_pops: None,
         follows_pop: false,
+        script_reads: None,
     };
     let program = Program { begins_watch: true, ..prepare(call, batch).await?.0 };
     let mut encoded = Encoded::new(call, batch, program, Vec::new()).await?;
@@ -154,6 +158,7 @@ async fn prepare(call: &Call, batch: Batch<'_>) -> Result<(Program, Vec<Bytes>),
         rights: rights.as_ref().map(|rights| rights.encode()),
         lists_writes: AuditedWrite::is_wanted(call, batch.bucket),
         follows_pop: batch.follows_pop,
+        lists_script_reads: batch.script_reads.is_some(),
         reply_bytes_max: call.reserve_task_reply(expected_reply_bytes(call, batch)).await?,
         script_time_limit_ms: Some(script_time_limit(call.client()).as_millis() as u64),
         write_bytes_max: Some(call.client().limits().call_request_bytes.max())

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use drey_core::Version;
-use drey_core::operation::{Change, ChangeKind};
+use drey_core::operation::{Change, ChangeKind, Entry, Written};
 
 #[derive(Clone)]
 pub(crate) struct Event {
@@ -13,32 +13,36 @@ pub(crate) struct Event {
 }
 
 impl Event {
-    pub(super) fn of(change: &Change) -> Event {
-        let collection = if let ChangeKind::Put(new) = &change.kind { new.collection() } else { None };
-        let event = match (&change.kind, &change.previous) {
-            (ChangeKind::Put(new), _) if collection.is_some() => new.ttl_ms.map_or("persist", |_| "expire"),
-            (ChangeKind::Put(new), Some(old)) if new.value == old.value && new.ttl_ms != old.ttl_ms => match new.ttl_ms
-            {
-                Some(_) => "expire",
-                None => "persist",
-            },
-            (ChangeKind::Put(_), _) => "set",
-            (ChangeKind::Delete(_), _) => "del",
-            (ChangeKind::Expire(_), _) => "expired",
-            (ChangeKind::Clear | ChangeKind::Drop, _) => "flushdb",
+    /// Returns the events of a change. A write of a value with a time to live has two.
+    pub(super) fn of(change: &Change) -> impl Iterator<Item = Event> + use<> {
+        let (name, further) = match &change.kind {
+            ChangeKind::Put(new) => names_of_put(change, new),
+            ChangeKind::Delete(_) => ("del".into(), None),
+            ChangeKind::Expire(_) => ("expired".into(), None),
+            ChangeKind::Clear | ChangeKind::Drop => ("flushdb".into(), None),
         };
-        let of_elements = collection.map(|summary| summary.event).filter(|event| !event.is_empty());
-        let name = of_elements.map_or(event.into(), |name| Bytes::copy_from_slice(&name));
         // The key may share its buffer with a value.
-        Event {
-            version: change.version,
-            name,
-            key: change.key().map(|key| Bytes::copy_from_slice(key)).unwrap_or_default(),
-        }
+        let key = change.key().map(|key| Bytes::copy_from_slice(key)).unwrap_or_default();
+        let version = change.version;
+        [name].into_iter().chain(further).map(move |name| Event { version, name, key: key.clone() })
     }
 
     /// Returns about its memory.
     pub(super) fn bytes(&self) -> usize {
         size_of::<Event>() + size_of::<Bytes>() + self.key.len()
+    }
+}
+
+fn names_of_put(change: &Change, new: &Entry) -> (Bytes, Option<Bytes>) {
+    let of_ttl = Bytes::from(if new.ttl_ms.is_some() { "expire" } else { "persist" });
+    if let Some(summary) = new.collection() {
+        return (if summary.event.is_empty() { of_ttl } else { Bytes::copy_from_slice(&summary.event) }, None);
+    }
+    let differs_only_in_ttl = |old: &Entry| new.value == old.value && new.ttl_ms != old.ttl_ms;
+    match change.written {
+        Some(Written::Ttl) => (of_ttl, None),
+        Some(Written::Both) if new.ttl_ms.is_some() => ("set".into(), Some(of_ttl)),
+        None if change.previous.as_ref().is_some_and(differs_only_in_ttl) => (of_ttl, None),
+        Some(Written::Both | Written::Value) | None => ("set".into(), None),
     }
 }

@@ -182,8 +182,7 @@ impl Reader {
         let mut audience = Audience::default();
         let mut events = Vec::new();
         let mut slice = TimeSlice::begin();
-        for change in changes {
-            let event = Event::of(&change);
+        for event in changes.into_iter().flat_map(|change| Event::of(&change)) {
             self.with_feed(|feed| {
                 if event.key.is_empty() {
                     audience.listeners.extend(feed.inboxes.keys());

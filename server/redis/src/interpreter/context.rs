@@ -1,11 +1,13 @@
 //! Runs single commands for a program or a script, with the permissions of its client.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Overlay, TaskView};
+use drey_core::limits::KEY_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::system::Permission;
@@ -41,6 +43,22 @@ pub(crate) struct Context {
     /// The rights of a restricted client, and what they have last denied to a script.
     pub(super) rights: Option<Arc<BucketRights>>,
     pub(super) denial: Option<Box<Denial>>,
+    /// The keys that scripts have read, if their client caches the replies.
+    pub(super) script_reads: Option<BTreeSet<Bytes>>,
+}
+
+/// The most keys that [`Context::script_reads`] names. Beyond that, it has the empty key, which stands for all.
+const SCRIPT_READS_MAX: usize = 256;
+
+impl Context {
+    /// Notes the keys that a script is about to read.
+    pub(super) fn note_script_reads(&mut self, command: &Command, arguments: &[Bytes]) {
+        let Some(reads) = &mut self.script_reads else { return };
+        for key in command.keys(arguments) {
+            let is_named = reads.len() < SCRIPT_READS_MAX && key.len() <= KEY_BYTES_MAX;
+            reads.insert(if is_named || reads.contains(key) { key.clone() } else { Bytes::new() });
+        }
+    }
 }
 
 /// Fails if a command, a transaction or a script holds too much. Together with the copies of an oversized request,
@@ -73,6 +91,7 @@ impl Default for Context {
             write_denial: None,
             was_denied: false,
             rights: None,
+            script_reads: None,
             denial: None,
         }
     }

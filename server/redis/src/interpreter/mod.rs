@@ -80,6 +80,7 @@ pub(crate) fn interpret(task: &Task, view: &mut Overlay, hub: &Hub) -> Outcome {
         write_bytes_max: program.write_bytes_max.map(|max| max as usize),
         read_denial: program.read_denial.take(),
         write_denial: program.write_denial.take(),
+        script_reads: program.lists_script_reads.then(Default::default),
         begins_by_taking: program.follows_pop.then_some(true),
         ..Context::default()
     };
@@ -155,6 +156,10 @@ fn run(
                 return Ok(refuse_transaction(program, &error.into(), view));
             }
         }
+        // Blocked clients get new elements before a later command of the pipeline does.
+        if !program.is_transaction && !replies.is_empty() && command.is_pop() && view.has_woken() {
+            break;
+        }
         let writes = view.writes();
         let reply = run_line(command, line, sources, context, view);
         let has_popped = !program.is_transaction && reply.is_ok() && view.writes() != writes && command.is_pop();
@@ -206,6 +211,7 @@ fn run(
     let report = Report {
         replies,
         written_keys,
+        script_reads: context.script_reads.take().into_iter().flatten().collect(),
         denial: context.denial.take(),
         was_denied: context.was_denied,
         ..Report::default()

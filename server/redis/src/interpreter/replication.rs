@@ -10,7 +10,6 @@ use drey_core::Error;
 use drey_core::executor::{Overlay, TaskView};
 use drey_core::limits::TTL_MS_MAX;
 use drey_core::operation::replication::Token;
-use drey_node::runtime;
 use drey_service::programs::{Advance, Line, Report};
 
 use super::{Context, PENDING_BYTES_MAX, RUN_MAX, TimeLimit};
@@ -52,18 +51,20 @@ fn run_line(Line { name, mut arguments, .. }: Line, context: &mut Context, view:
                 && let [unit, time, ..] = &mut options[place..]
             {
                 *unit = "PX".into();
-                *time = ttl_until(time)?;
+                *time = ttl_until(time, view)?;
             }
             &name[..]
         }
-        (b"PEXPIREAT", [key, time, ..]) => return call(b"PEXPIRE", &[key.clone(), ttl_until(time)?], context, view),
+        (b"PEXPIREAT", [key, time, ..]) => {
+            return call(b"PEXPIRE", &[key.clone(), ttl_until(time, view)?], context, view);
+        }
         (b"HPEXPIREAT", [_, time, ..]) => {
-            *time = ttl_until(time)?;
+            *time = ttl_until(time, view)?;
             b"HPEXPIRE"
         }
         (b"RESTORE" | b"RESTORE-ASKING", [key, time, payload, options @ ..]) => {
             let is_absolute = options.iter().any(|option| is(option, "ABSTTL")) && *time != "0";
-            let ttl = if is_absolute { ttl_until(time)? } else { time.clone() };
+            let ttl = if is_absolute { ttl_until(time, view)? } else { time.clone() };
             return call(b"RESTORE", &[key.clone(), ttl, payload.clone(), "REPLACE".into()], context, view);
         }
         (b"HSETEX", [key, rest @ ..]) => return set_fields(key, rest, context, view),
@@ -79,7 +80,7 @@ fn set_fields(key: &Bytes, arguments: &[Bytes], context: &mut Context, view: &mu
     let is_condition = |option: &Bytes| ["NX", "XX", "FNX", "FXX"].iter().any(|word| is(option, word));
     let ttl = match options.iter().filter(|option| !is_condition(option)).collect::<Vec<_>>()[..] {
         [] => None,
-        [unit, time] if is(unit, "PXAT") => Some(ttl_until(time)?),
+        [unit, time] if is(unit, "PXAT") => Some(ttl_until(time, view)?),
         _ => return Err(Refusal::error("drey does not support these options of HSETEX").into()),
     };
     call(b"HSET", &[std::slice::from_ref(key), pairs].concat(), context, view)?;
@@ -96,7 +97,7 @@ fn call(name: &[u8], arguments: &[Bytes], context: &mut Context, view: &mut Over
 }
 
 /// Converts a Unix time into a time to live of at least a millisecond.
-fn ttl_until(time_ms: &Bytes) -> Result<Bytes, Refusal> {
-    let left_ms = integer(time_ms)?.saturating_sub_unsigned(runtime::now().wall_ms);
+fn ttl_until(time_ms: &Bytes, view: &Overlay) -> Result<Bytes, Refusal> {
+    let left_ms = integer(time_ms)?.saturating_sub_unsigned(view.unix_ms());
     Ok(left_ms.clamp(1, TTL_MS_MAX.cast_signed()).to_string().into())
 }

@@ -117,7 +117,7 @@ pub(crate) async fn versions(
     let page = history::of_key(call, read.into(), key, before.map(Version), limit.unwrap_or_default()).await?;
     let mut data_bytes = 0;
     let timed = |KeyVersion { version, time_ms, kind, .. }| {
-        let change = Change { version, kind, previous: None };
+        let change = Change { version, kind, previous: None, written: None };
         data_bytes += change.size();
         TimedChange { change: change.into(), time_ms }
     };

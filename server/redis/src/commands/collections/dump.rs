@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use drey_core::collection::field_expiry::FieldExpiry;
+use drey_core::executor::TaskView;
 use drey_core::limits::{BATCH_BYTES_MAX, VALUE_BYTES_MAX};
 use drey_core::name::Key;
-use drey_node::runtime;
 use drey_rdb::payload::{self, Payload};
 use drey_rdb::{Content, Error};
 use drey_service::Overlay;
@@ -61,7 +61,7 @@ fn dump(arguments: &[Bytes], view: &mut Overlay) -> Answer {
         }
         elements.extend(part);
     }
-    Ok(Value::of_bytes(payload::of_collection(source.kind(), &elements, runtime::now().wall_ms).map_err(refusal)?))
+    Ok(Value::of_bytes(payload::of_collection(source.kind(), &elements, view.unix_ms()).map_err(refusal)?))
 }
 
 fn restore(arguments: &[Bytes], view: &mut Overlay) -> Answer {
@@ -84,7 +84,7 @@ fn restore(arguments: &[Bytes], view: &mut Overlay) -> Answer {
     let expiry = match integer(&arguments[1])? {
         ..0 => return Err(Refusal::new("ERR Invalid TTL value, must be >= 0").into()),
         0 => None,
-        _ => Some(unit.expiry(&arguments[1], "RESTORE")?),
+        _ => Some(unit.expiry(&arguments[1], "RESTORE", view.unix_ms())?),
     };
     store(view, &key, &arguments[2])?;
     match expiry {
@@ -99,7 +99,7 @@ fn restore(arguments: &[Bytes], view: &mut Overlay) -> Answer {
 fn store(view: &mut Overlay, key: &Key, dumped: &[u8]) -> Result<(), Stop> {
     let open = || Payload::open(dumped, BATCH_BYTES_MAX).ok_or(Refusal::WRONG_PAYLOAD);
     let mut payload = open()?;
-    let now_ms = runtime::now().wall_ms;
+    let now_ms = view.unix_ms();
     let mut part = payload.next_part(now_ms).map_err(refusal)?;
     let mut target = match &part {
         Content::String(value) if value.len() > VALUE_BYTES_MAX => return Text::store(view, key.as_bytes(), value),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use drey_core::collection::field_expiry::FieldExpiry;
+use drey_core::executor::TaskView;
 use drey_service::Overlay;
 use drey_service::collections::Kind;
 
@@ -44,24 +45,24 @@ pub(super) static COMMANDS: &[Command] = &[
     ),
     update("HPERSIST", FIELDS, "7.4.0", "Removes the time to live of fields.", persist),
     query("HTTL", FIELDS, "7.4.0", "Returns the time to live of fields in seconds.", |arguments, view| {
-        ttl(arguments, view, |ttl_ms| Unit::SECONDS.of_ttl(ttl_ms))
+        ttl(arguments, view, Unit::SECONDS)
     }),
     query("HPTTL", FIELDS, "7.4.0", "Returns the time to live of fields in milliseconds.", |arguments, view| {
-        ttl(arguments, view, |ttl_ms| ttl_ms as i64)
+        ttl(arguments, view, Unit::MILLISECONDS)
     }),
     query(
         "HEXPIRETIME",
         FIELDS,
         "7.4.0",
         "Returns when fields expire, as a Unix time in seconds.",
-        |arguments, view| ttl(arguments, view, |ttl_ms| Unit::UNIX_SECONDS.of_ttl(ttl_ms)),
+        |arguments, view| ttl(arguments, view, Unit::UNIX_SECONDS),
     ),
     query(
         "HPEXPIRETIME",
         FIELDS,
         "7.4.0",
         "Returns when fields expire, as a Unix time in milliseconds.",
-        |arguments, view| ttl(arguments, view, |ttl_ms| Unit::UNIX_MILLISECONDS.of_ttl(ttl_ms)),
+        |arguments, view| ttl(arguments, view, Unit::UNIX_MILLISECONDS),
     ),
 ];
 
@@ -98,7 +99,9 @@ fn for_each(
     fields.iter().map(one).collect::<Result<_, _>>().map(Value::Array)
 }
 
-fn ttl(arguments: &[Bytes], view: &mut Overlay, convert: fn(u64) -> i64) -> Answer {
+fn ttl(arguments: &[Bytes], view: &mut Overlay, unit: Unit) -> Answer {
+    let unix_ms = view.unix_ms();
+    let convert = |ttl_ms| unit.of_ttl(ttl_ms, unix_ms);
     let mut hash = open(view, &arguments[0], Kind::Hash)?;
     for_each(&mut hash, parse_fields(&arguments[1..])?, |_, _, ttl_ms| Ok(ttl_ms.map_or(NO_TTL, convert)))
 }
@@ -108,7 +111,7 @@ fn expire(arguments: &[Bytes], view: &mut Overlay, unit: Unit, name: &str) -> An
     if integer(&arguments[1])? < 0 {
         return Err(Refusal::new("ERR invalid expire time, must be >= 0").into());
     }
-    let expiry = unit.expiry(&arguments[1], name)?;
+    let expiry = unit.expiry(&arguments[1], name, view.unix_ms())?;
     let (when, rest) = When::parse(&arguments[2..3]).map_or((When::default(), 2), |when| (when, 3));
     let replies = for_each(&mut hash, parse_fields(&arguments[rest..])?, |hash, field, before_ms| match expiry {
         Expiry::In(ttl_ms) if when.allows(before_ms, ttl_ms) => {

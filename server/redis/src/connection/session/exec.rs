@@ -78,6 +78,7 @@ impl Session {
             invocations: &on_keys,
             watched: Some(watched),
             is_merged: transaction.is_merged,
+            script_reads: self.tracking.as_ref().and_then(|tracking| tracking.script_reads.as_ref()),
             unsent_pops: None,
             follows_pop: std::mem::take(&mut self.has_popped),
         };

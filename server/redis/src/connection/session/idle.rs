@@ -91,6 +91,7 @@ impl Session {
             invocations,
             watched: None,
             is_merged: false,
+            script_reads: None,
             unsent_pops: connection.unsent_pops(),
             follows_pop: false,
         };

@@ -300,6 +300,7 @@ impl Session {
                 invocations: &invocations,
                 watched: None,
                 is_merged: false,
+                script_reads: self.tracking.as_ref().and_then(|tracking| tracking.script_reads.as_ref()),
                 unsent_pops,
                 follows_pop: false,
             };

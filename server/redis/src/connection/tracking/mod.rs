@@ -7,6 +7,7 @@
 
 mod options;
 
+use std::cell::RefCell;
 use std::collections::{BTreeSet, VecDeque};
 use std::future::poll_fn;
 use std::task::Poll;
@@ -43,6 +44,8 @@ pub(crate) struct Tracking {
     unsent: Unsent,
     /// Whether the client of [`Options::redirect`] is gone.
     is_redirect_broken: bool,
+    /// While scripts run whose replies the client caches: the keys that they have read.
+    pub script_reads: Option<RefCell<Vec<Bytes>>>,
 }
 
 struct TrackedBucket {
@@ -73,7 +76,7 @@ impl Tracking {
     /// Begins to track, or continues with other options.
     pub(crate) fn with(options: Options, before: Option<Box<Tracking>>) -> Tracking {
         let (buckets, unsent) = before.map(|before| (before.buckets, before.unsent)).unwrap_or_default();
-        Tracking { options, has_exception: false, buckets, unsent, is_redirect_broken: false }
+        Tracking { options, has_exception: false, buckets, unsent, is_redirect_broken: false, script_reads: None }
     }
 
     /// Watches a bucket for all its keys with the prefixes, if the client wants those.
@@ -141,6 +144,8 @@ impl Tracking {
         let reads =
             |one: &Invocation| matches!(one.command.action, Action::Read(_) | Action::Query(_) | Action::Script);
         let reading = commands.iter().enumerate().filter(|(place, one)| is_cached(*place) && reads(one));
+        let has_script = reading.clone().any(|(_, one)| matches!(one.command.action, Action::Script));
+        self.script_reads = (has_script && !self.options.broadcasts).then(RefCell::default);
         let mut keys = reading.flat_map(|(_, one)| one.command.keys(one.arguments)).peekable();
         if self.options.broadcasts || keys.peek().is_none() {
             return;
@@ -153,6 +158,7 @@ impl Tracking {
 
     /// Invalidates what commands have written, so that the client need not wait for the watch.
     pub(crate) fn after(&mut self, name: &BucketName, commands: &[Invocation<'_>]) {
+        self.invalidate_undeclared_reads(name);
         let Some(bucket) = self.buckets.iter_mut().find(|bucket| bucket.listener.bucket == *name) else { return };
         let writes = |one: &&Invocation| matches!(one.command.action, Action::Plan(_) | Action::Update(_));
         for key in commands.iter().filter(writes).flat_map(|one| one.command.keys(one.arguments)) {
@@ -160,6 +166,19 @@ impl Tracking {
             // another one may follow, so the key stays tracked.
             if !self.options.skips_own && bucket.remove(key) {
                 self.unsent.keys.insert(Bytes::copy_from_slice(key));
+            }
+        }
+    }
+
+    /// Invalidates the keys that scripts have read without declaring them. Nothing has watched them since that read.
+    fn invalidate_undeclared_reads(&mut self, name: &BucketName) {
+        for key in self.script_reads.take().into_iter().flat_map(RefCell::into_inner) {
+            let topic = Topic::Key(key.clone());
+            let mut listeners = self.buckets.iter().map(|bucket| &bucket.listener);
+            if key.is_empty() {
+                self.lose_all();
+            } else if !listeners.any(|listener| listener.bucket == *name && listener.first_version(&topic).is_some()) {
+                self.unsent.keys.insert(key);
             }
         }
     }

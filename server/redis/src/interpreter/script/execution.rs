@@ -152,9 +152,11 @@ impl Execution {
             ("PUBLISH" | "SPUBLISH", _) | (_, Action::Plan(_) | Action::Update(_)) if self.is_read_only => {
                 Err(Refusal::new("ERR Write commands are not allowed from read-only scripts.").into())
             }
-            (_, Action::Read(_) | Action::Query(_) | Action::Plan(_) | Action::Update(_)) => {
+            (_, Action::Read(_) | Action::Query(_)) => {
+                context.note_script_reads(command, arguments);
                 context.run(command, arguments, view)
             }
+            (_, Action::Plan(_) | Action::Update(_)) => context.run(command, arguments, view),
             ("PUBLISH" | "SPUBLISH", _) => {
                 if context.rights.is_none() {
                     context.require(Permission::Write)?;
