@@ -94,6 +94,34 @@ fn a_single_founder_that_lost_its_disk_does_not_found_a_second_cluster() {
         assert_eq!(cluster.wait_for_exit(0, TIMEOUT), Some(5));
         let printed = cluster.log(0);
         assert!(printed.contains("about to form its own cluster") && printed.contains("--join"), "{printed}");
+        // A service manager starts it again, with the directory that is no longer new.
+        cluster.start_node(0);
+        assert_eq!(cluster.wait_for_exit(0, TIMEOUT), Some(5));
+    });
+}
+
+#[test]
+fn a_majority_that_was_only_cut_off_stops_when_it_reaches_the_recovered_member() {
+    run(async {
+        let mut cluster = Cluster::start();
+        cluster.wait_until_settled(0, 3, TIMEOUT).await;
+        (0..3).for_each(|node| cluster.kill(node));
+        cluster.set_options(0, &["--recover", "--yes"]);
+        cluster.start_node(0);
+        let write = async |address: &str| {
+            let client = Client::builder([address]).timeout(TIMEOUT).connect().unwrap();
+            client.bucket("default").put("k", "v").await.unwrap();
+        };
+        write(cluster.address(0)).await;
+        cluster.freeze(0);
+        [1, 2].into_iter().for_each(|node| cluster.start_node(node));
+        write(cluster.address(1)).await;
+        cluster.thaw(0);
+        for node in [1, 2] {
+            assert_eq!(cluster.wait_for_exit(node, TIMEOUT), Some(5));
+            assert!(cluster.log(node).contains("drey recover --save"), "{}", cluster.logs());
+        }
+        write(cluster.address(0)).await;
     });
 }
 

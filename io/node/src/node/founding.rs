@@ -16,25 +16,25 @@ use crate::net::resolve::reachable_at;
 const NAME_DEFAULT: &str = "n1";
 pub(super) const GROUPS_DEFAULT: u32 = 16;
 
-/// Returns the identity of the node in the data directory. Creates one if the directory is empty,
-/// and then also returns true. `listen` is the address that the node listens on.
+/// Returns the identity of the node in the data directory. Creates one if the directory is empty.
+/// `listen` is the address that the node listens on.
 pub(super) fn load_or_create(
     config: &Config,
     listen: Option<SocketAddr>,
     log_dir: &Path,
-) -> Result<(Identity, bool), IdentityError> {
+) -> Result<Identity, IdentityError> {
     if let Some(identity) = Identity::of(&config.data_dir)? {
         identity.check_usable(&config.data_dir)?;
         check_settings(&identity, config)?;
         identity.check_log_owner(log_dir).map_err(|error| maybe_not_mounted(error, config))?;
-        return Ok((identity, false));
+        return Ok(identity);
     }
     check_no_store(&config.data_dir)?;
     let identity = create(config, listen)?;
     // The log is marked first, so that every node with an identity has a log.
     identity.mark_log(log_dir, &config.data_dir).map_err(|error| maybe_not_mounted(error, config))?;
     identity.save(&config.data_dir)?;
-    Ok((identity, true))
+    Ok(identity)
 }
 
 /// Returns the identity of a new node.

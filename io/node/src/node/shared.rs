@@ -45,8 +45,6 @@ pub(crate) type LinkedProcesses = Mutex<SortedMap<(NodeId, ShardId), u64>>;
 pub(crate) struct Shared {
     pub identity: Identity,
     pub cluster_id: ClusterIdAgreement,
-    /// Whether the identity was created at this start.
-    pub is_new: bool,
     pub awaited_founders: AwaitedFounders,
     pub roster: Roster,
     /// The address at which others reach this node since this start; empty if they cannot.
@@ -67,8 +65,6 @@ pub(crate) struct Shared {
     pub process: u64,
     /// The processes that this node's shards are linked to. Each runs at the address of its member.
     pub linked_processes: Arc<LinkedProcesses>,
-    /// Whether a request of a client was accepted since this start.
-    pub has_served: AtomicBool,
     /// The last measurement of the store's indexes, and the level that the shards derive from it.
     pub indexes: Mutex<(drey_core::disk_space::IndexMemory, drey_core::DiskSpaceLevel)>,
     /// The part of the memory budget for the indexes of the store.
@@ -283,14 +279,19 @@ impl Shared {
         match error {
             // Only a peer that this node has connected to can send this.
             HandshakeError::Refused(Refusal { reason, duration: RefusalDuration::Permanent }) => {
-                if peer.epoch > self.identity.epoch { self.left_behind(reason) } else { self.removed(reason) }
+                if peer.epoch > self.identity.epoch {
+                    // Even a node with a majority stops: the operator has chosen the recovered cluster.
+                    self.end(StopReason::LeftBehind(reason.clone()));
+                } else {
+                    self.removed(reason);
+                }
             }
             HandshakeError::OtherCluster(other, _) if !origin.dialed => {
                 let name = &self.identity.name;
-                let was_lost = self.is_new && self.identity.members.len() == 1;
-                if was_lost && origin.authenticated && !self.has_served.load(Ordering::Relaxed) {
+                // The clients of that cluster would reach this one. Without a proof, anybody could stop this node.
+                if origin.authenticated && peer.to == NodeId(self.identity.node) && self.is_only_member() {
                     self.end(StopReason::Failed(format!(
-                        "this new node was about to form its own cluster, but members of cluster {other} know its \
+                        "this node was about to form its own cluster, but members of cluster {other} know its \
                          address as that of their member {}: if its data directory was lost, remove that member \
                          there, and start with an empty directory and --join",
                         peer.to
@@ -306,18 +307,8 @@ impl Shared {
         }
     }
 
-    /// Handles the refusal of a member that was recovered as the only member of the cluster. If
-    /// this node still has a majority, that recovery was a mistake, and must not stop the cluster
-    /// that works.
-    fn left_behind(&self, reason: &str) {
-        if self.readiness.now().cluster {
-            tracing::error!(
-                reason,
-                "a member was recovered as the only member of the cluster, although this node has a majority"
-            );
-        } else {
-            self.end(StopReason::LeftBehind(reason.to_owned()));
-        }
+    fn is_only_member(&self) -> bool {
+        self.identity.members.len() == 1 && self.roster.members().iter().count() <= 1
     }
 
     /// Handles the refusal of a cluster that does not have this node as a member any more.

@@ -77,9 +77,9 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         Fenced::check_absent(&directories.data)?;
         quorum_loss::complete(directories)?;
     }
-    let (identity, is_new) = match &directories {
+    let identity = match &directories {
         Some(directories) => founding::load_or_create(&config, address, &directories.log)?,
-        None => (founding::create(&config, address)?, true),
+        None => founding::create(&config, address)?,
     };
     let data_dir = directories.as_ref().map(|directories| directories.data.as_path());
     let own_address = reachable_address(&config, address, &identity, data_dir)?;
@@ -106,7 +106,6 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         member_keys: MemberKeys::load(data_dir, drey_core::NodeId(identity.node), joined_keys)?,
         process: identity::random_u64()?.max(1),
         linked_processes: Arc::default(),
-        has_served: AtomicBool::new(false),
         indexes: Mutex::default(),
         index_bytes_max: MemoryPlan::current().index_bytes(),
         programs: Mutex::default(),
@@ -146,7 +145,6 @@ pub(crate) fn start(config: Config, quorum: FoundingQuorum) -> Result<Node, Star
         shipped: Shipped::new(identity.groups, shards),
         key_counts: KeyCounts::default(),
         known_indexes: Arc::default(),
-        is_new,
         identity,
     };
     let (mailboxes, receivers): (Vec<_>, Vec<_>) = (0..shards).map(|_| mailbox(MAIL_MAX)).unzip();

@@ -221,13 +221,6 @@ impl ShardHandle {
 
     /// Adds a request of a client to this shard's next turn.
     pub(crate) fn accept(&self, operation: Operation, timeout_ms: u64, caller: Caller) {
-        let has_served = &self.node.shared.has_served;
-        // A node asks for these itself.
-        let is_own =
-            || matches!(operation, Operation::Status | Operation::Read(_, _, ReadOp::States { is_of_group: true, .. }));
-        if !has_served.load(Ordering::Relaxed) && !is_own() {
-            has_served.store(true, Ordering::Relaxed);
-        }
         self.enqueue(timeout_ms, caller, |inbox, id, deadline_ms| {
             inbox.add_request(id, Request { deadline_ms, operation })
         });
@@ -235,7 +228,6 @@ impl ShardHandle {
 
     /// Adds a task to this shard's next turn.
     pub(crate) fn accept_task(&self, task: Task, timeout_ms: u64, caller: Caller) {
-        self.node.shared.has_served.store(true, Ordering::Relaxed);
         self.enqueue(timeout_ms, caller, |inbox, id, deadline_ms| inbox.task(id, deadline_ms, task));
     }
 
