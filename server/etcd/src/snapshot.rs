@@ -24,6 +24,10 @@ const BLOB_BYTES_MAX: usize = 1 << 20;
 const LEASES_PER_STEP: usize = 4_096;
 /// About the size of a stored lease.
 const LEASE_BYTES: usize = 48;
+/// etcd knows only leases. So a key with a TTL of its own gets a lease whose id is this number plus its seconds.
+const FIRST_LEASE_OF_TTLS: u64 = 0x7d00 << 48;
+/// Those seconds are rounded up to so many binary digits, which bounds the number of such leases.
+const TTL_DIGITS: u32 = 6;
 
 pub(crate) struct Snapshot {
     context: StreamContext,
@@ -45,6 +49,8 @@ struct Pass {
     /// In the order of their ids.
     leases: Vec<Lease>,
     next_lease: usize,
+    /// Whether it is the first pass. The second one must have the same leases.
+    is_measuring: bool,
     /// The part of the call that has reserved the memory of the leases.
     lease_memory: Call,
 }
@@ -64,16 +70,33 @@ impl Pass {
         let (header, leases) = Keyspace { call: &lease_memory, ..keyspace }.leases().await?;
         let version = header.version;
         let writer = SnapshotWriter::measuring(version.0.cast_signed());
-        let mut pass = Pass { writer, version, next_keys: all_keys(version), leases, next_lease: 0, lease_memory };
+        let mut pass = Pass {
+            writer,
+            version,
+            next_keys: all_keys(version),
+            leases,
+            next_lease: 0,
+            is_measuring: true,
+            lease_memory,
+        };
         while pass.step(Keyspace { call: &keyspace.call.new_part(TIMEOUT_DEFAULT_MS), ..keyspace }).await?.1 {}
         let bytes = pass.writer.database_bytes();
-        Ok((Pass { writer: pass.writer.second_pass(), next_keys: all_keys(version), next_lease: 0, ..pass }, bytes))
+        Ok((
+            Pass {
+                writer: pass.writer.second_pass(),
+                next_keys: all_keys(version),
+                next_lease: 0,
+                is_measuring: false,
+                ..pass
+            },
+            bytes,
+        ))
     }
 
     /// Returns the next bytes of the file, and whether more follow.
     async fn step(&mut self, keyspace: Keyspace<'_>) -> Served<(Bytes, bool)> {
         let Some(query) = self.next_keys.take() else { return Ok(self.step_of_leases().await) };
-        let (_, page) = keyspace.page(ReadMode::Linearizable, query.clone()).await.map_err(explain)?;
+        let (_, mut page) = keyspace.page(ReadMode::Linearizable, query.clone()).await.map_err(explain)?;
         self.next_keys = query.after(&page, self.version);
         for id in page.entries.iter().map(|entry| entry.lease).filter(|id| *id != 0) {
             if let Err(place) = self.leases.binary_search_by_key(&id, |lease| lease.id) {
@@ -83,12 +106,28 @@ impl Pass {
                 self.leases.insert(place, Lease::new(id, lease.ttl_ms, 0));
             }
         }
+        for key in page.entries.iter_mut().filter(|key| key.lease == 0) {
+            key.lease = key.entry.ttl_ms.map_or(0, |ttl_ms| self.lease_for_ttl(ttl_ms));
+        }
         let size = page.entries.iter().map(|key| key.entry.key.len() + key.entry.value.len()).sum();
         let write = || {
             page.entries.into_iter().for_each(|entry| self.writer.add_key(&responses::key_value(entry)));
             self.writer.take()
         };
         Ok((large_json::process(size, write).await, true))
+    }
+
+    /// Returns a lease that lasts at least as long as a TTL. In the second pass, that TTL has become shorter.
+    fn lease_for_ttl(&mut self, ttl_ms: u64) -> u64 {
+        let exact_s = ttl_ms.div_ceil(1_000).max(1);
+        let ttl_s = exact_s.next_multiple_of(1 << (exact_s.ilog2() + 1).saturating_sub(TTL_DIGITS));
+        let id = FIRST_LEASE_OF_TTLS + ttl_s;
+        match self.leases.binary_search_by_key(&id, |lease| lease.id) {
+            Err(place) if self.is_measuring => self.leases.insert(place, Lease::new(id, ttl_s * 1_000, 0)),
+            Err(place) => return self.leases.get(place).map_or(id, |longer| longer.id),
+            Ok(_) => {}
+        }
+        id
     }
 
     async fn step_of_leases(&mut self) -> (Bytes, bool) {

@@ -46,7 +46,7 @@ impl Role {
 pub(crate) fn is_expiry(name: &str) -> bool {
     let name: String = letters(name).collect();
     ["ttl", "pttl", "timetolive", "expir", "pexpir"].iter().any(|start| name.starts_with(start))
-        || ["exp", "lifetime", "maxage", "validuntil"].contains(&&name[..])
+        || ["exp", "lifetime", "maxage", "timeout", "validuntil"].contains(&&name[..])
 }
 
 /// Notes that a row loses its expiry, unless the cell or the field is empty.

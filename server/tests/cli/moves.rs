@@ -61,6 +61,32 @@ fn restore_takes_the_payload_of_dump() {
     redis.check("RESTORE c 0 abcdefghijklm", "-ERR~DUMP~payload~version~or~checksum~are~wrong");
 }
 
+fn etcd_snapshot(server: &Server) -> Vec<u8> {
+    let blob = |line| {
+        STANDARD.decode(serde_json::from_str::<Value>(line).unwrap()["result"]["blob"].as_str().unwrap()).unwrap()
+    };
+    // In this version of HTTP, the body comes without chunks.
+    let mut stream = Client::connect_to(server.address());
+    let mut response = String::new();
+    stream.send(b"POST /v3/maintenance/snapshot HTTP/1.0\r\ncontent-length: 2\r\n\r\n{}");
+    stream.read_to_end(&mut response);
+    response.split_once("\r\n\r\n").unwrap().1.lines().flat_map(blob).collect()
+}
+
+#[test]
+fn a_snapshot_for_etcd_gives_a_lease_to_each_key_with_a_ttl() {
+    let server = Server::start();
+    let directory = tempfile::tempdir().unwrap();
+    let run = |line| drey(&server, directory.path(), line);
+    Client::connect_to(server.address()).request("POST /v3/kv/put", "", r#"{"key":"YQ=="}"#).json(200);
+    run("set etcd brief v --ttl 1000s").done();
+    std::fs::write(directory.path().join("file"), etcd_snapshot(&server)).unwrap();
+    run("import copy file").noted(&["a token whose grants name `copy`"]);
+    let ttl_ms = |read| run(read).done().json()["ttl_ms"].as_u64();
+    assert_eq!(ttl_ms("get copy a --output json"), None);
+    assert!((600_000..=1_032_000).contains(&ttl_ms("get copy brief --output json").unwrap()));
+}
+
 #[test]
 fn a_snapshot_for_etcd_returns_with_its_revisions_and_leases() {
     let (server, directory) = (Server::start(), tempfile::tempdir().unwrap());
@@ -69,14 +95,7 @@ fn a_snapshot_for_etcd_returns_with_its_revisions_and_leases() {
     for put in [r#"{"key":"Yg==","lease":5}"#, r#"{"key":"YQ=="}"#, r#"{"key":"YQ==","value":"YQ=="}"#] {
         http.request("POST /v3/kv/put", "", put).json(200);
     }
-    let blob = |line| {
-        STANDARD.decode(serde_json::from_str::<Value>(line).unwrap()["result"]["blob"].as_str().unwrap()).unwrap()
-    };
-    // In this version of HTTP, the body comes without chunks.
-    let (mut stream, mut response) = (Client::connect_to(server.address()), String::new());
-    stream.send(b"POST /v3/maintenance/snapshot HTTP/1.0\r\ncontent-length: 2\r\n\r\n{}");
-    stream.read_to_end(&mut response);
-    let file: Vec<u8> = response.split_once("\r\n\r\n").unwrap().1.lines().flat_map(blob).collect();
+    let file = etcd_snapshot(&server);
     std::fs::write(directory.path().join("cut"), &file[..file.len() - 1]).unwrap();
     std::fs::write(directory.path().join("whole"), file).unwrap();
     assert!(run("import copy cut").err.contains("cut off"));

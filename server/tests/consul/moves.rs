@@ -73,6 +73,10 @@ fn an_export_carries_flags_and_a_copy_does_not_drop_them_unasked() {
     assert_eq!([&site.key("flagged")["Flags"], &site.key("plain")["Flags"]], [7, 0]);
     site.run("compare consul rows").done();
 
+    for file in ["rows.csv", "rows.rdb"] {
+        assert!(site.run(&format!("export consul {file}")).err.contains("`flagged` has flags"));
+        site.run(&format!("export consul {file} --accept-losses")).done();
+    }
     assert!(site.run("copy consul default").err.contains("`flagged` has flags"));
     site.run("copy consul default --accept-losses").done();
 }

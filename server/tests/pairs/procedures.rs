@@ -25,7 +25,7 @@ pub(super) const EVENTS: &[Event] = &[
     Event {
         name: "export rdb",
         prepare: create_copy,
-        run: |it| into_copy(it, &["export @ file.rdb", "import @-copy file.rdb"]),
+        run: |it| into_copy(it, &["export @ file.rdb --accept-losses", "import @-copy file.rdb"]),
     },
     Event { name: "restore renamed", prepare: |_| {}, run: |it| save_and_restore(it, "@=@-copy").map(|()| it.copy()) },
     Event {

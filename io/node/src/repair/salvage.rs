@@ -8,7 +8,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use drey_core::log::RecoveredLog;
-use drey_core::machine::Machine;
+use drey_core::machine::{Bucket, Machine};
 use drey_core::name::BucketName;
 use drey_core::operation::Entry;
 use drey_core::placement::all_groups;
@@ -17,7 +17,7 @@ use drey_core::recovery::salvage::{Replayed, Salvaged, replay, salvage};
 use drey_core::sorted::IndirectSort;
 use drey_core::storage_jobs::{DivergentData, visit_divergent_data};
 use drey_core::store::{MemoryStore, Read, Store, StoreError, WriteSet};
-use drey_core::{GroupId, INITIAL_LOG_POSITION, NodeId};
+use drey_core::{GroupId, INITIAL_LOG_POSITION, LogIndex, NodeId};
 
 use super::histories::HistoryArchive;
 use super::inspect::NodeFiles;
@@ -36,6 +36,12 @@ pub struct SalvagedEntry<'a> {
     pub entry: Entry,
     /// The cluster does not have this entry. The node kept it when it copied the leader's data.
     pub is_divergent: bool,
+    /// The last log entry that the state with this entry has applied. Divergent entries belong to no state.
+    pub applied: Option<LogIndex>,
+    /// The default time to live of its bucket.
+    pub default_ttl_ms: Option<u64>,
+    /// The quota of its bucket.
+    pub max_bytes: Option<u64>,
 }
 
 /// The result of a salvage.
@@ -45,6 +51,12 @@ pub struct SalvageReport {
     pub buckets: Vec<(BucketName, Salvaged)>,
     /// The entries that the cluster does not have, for each bucket.
     pub divergent: BTreeMap<BucketName, Salvaged>,
+    /// The groups that were read, each with the last log entry that its state has applied.
+    pub applied: BTreeMap<GroupId, LogIndex>,
+    /// The number of the cluster's groups.
+    pub groups: u32,
+    /// Whether the cluster has further members.
+    pub has_other_members: bool,
     /// What is or may be lost, each with the reason.
     pub lost: Vec<String>,
 }
@@ -72,7 +84,7 @@ impl NodeFiles {
     ) -> Result<SalvageReport, StartError> {
         let mut histories = HistoryArchive::new(archive);
         let _lock = DirectoryLock::acquire(self.data_dir())?;
-        let mut report = SalvageReport::default();
+        let mut report = SalvageReport { groups: self.identity().groups, ..SalvageReport::default() };
         let owned = self.identity().check_log_owner(self.log_dir()).map_err(StartError::from);
         let log = match owned.and_then(|()| self.recover_log()) {
             Ok(log) => Some(log),
@@ -170,6 +182,7 @@ impl NodeFiles {
             if !founders.is_empty() {
                 machine.bootstrap(INITIAL_LOG_POSITION, configuration.clone(), &founders);
             }
+            let mut is_consistent = true;
             report.lost.extend(log.and_then(|log| {
                 let Some(log) = log.groups.get(&group) else {
                     return (machine.applied() > INITIAL_LOG_POSITION.0)
@@ -190,13 +203,31 @@ impl NodeFiles {
                          The data in the store may be old",
                         log.truncated.0
                     ),
-                    Replayed::Failed(index, error) => format!("the log entries after {index}: {error}"),
+                    Replayed::Failed(index, error) => {
+                        is_consistent = false;
+                        format!("the log entries after {index}: {error}")
+                    }
                 };
                 Some(format!("group {group}: {lost}"))
             }));
-            let names: Vec<BucketName> = machine.buckets().keys().cloned().collect();
-            for name in names {
-                let mut found = |entry| visit(SalvagedEntry { bucket: &name, entry, is_divergent: false });
+            report.has_other_members |= identity.joined || machine.members().is_some_and(|it| it.iter().count() > 1);
+            let applied = Some(machine.applied());
+            if is_consistent {
+                report.applied.insert(group, machine.applied());
+            }
+            for (name, bucket) in machine.buckets().iter() {
+                let name = name.clone();
+                let Bucket { default_ttl_ms, max_bytes, .. } = *bucket;
+                let mut found = |entry| {
+                    visit(SalvagedEntry {
+                        bucket: &name,
+                        entry,
+                        is_divergent: false,
+                        applied,
+                        default_ttl_ms,
+                        max_bytes,
+                    });
+                };
                 let salvaged = salvage(&store, &machine, &name, &mut found);
                 let unreadable = histories.add(&store, &machine, &name).err();
                 report.lost.extend(unreadable.map(|error| format!("the history of bucket {name}: {error}")));
@@ -223,7 +254,14 @@ fn read_divergent(
         let sum = buckets.entry(bucket.clone()).or_default();
         sum.keys += u64::from(entry.collection_part().is_none_or(|part| part.position == 0));
         sum.bytes += (entry.key.len() + entry.value.len()) as u64;
-        visit(SalvagedEntry { bucket, entry, is_divergent: true });
+        visit(SalvagedEntry {
+            bucket,
+            entry,
+            is_divergent: true,
+            applied: None,
+            default_ttl_ms: None,
+            max_bytes: None,
+        });
     });
     match read.and_then(|()| DivergentData::of(store, group)) {
         Ok(DivergentData { left_out: 0, .. }) => None,

@@ -93,22 +93,18 @@ pub(super) async fn to(context: &mut Context, args: ToArgs) -> Result<(), Failur
         })
     })?;
     let SetBackupResponse { ref unchecked, keep_ms, ref encrypt_to, interval_ms, is_former_incomplete } = set;
-    if is_former_incomplete {
-        eprintln!("warning: the backup that has ended may lack the last writes, because they did not arrive in time");
-    }
-    if args.interval.is_some() && interval_ms == 0 {
-        eprintln!("warning: the node has an older version, and has ignored --interval");
-    }
+    let outcome = if is_former_incomplete {
+        let why = "they did not arrive in time";
+        let next = context.suggest("backup save FILE");
+        Err(Failure::new(Exit::ConditionFailed, "the backup that has ended may lack the last writes", why, next))
+    } else {
+        Ok(())
+    };
     if context.output.is_json() {
         let place = place.and(Some(text.as_str()));
-        return Ok(context.output.json(&Set {
-            place,
-            keep_ms,
-            encrypt_to,
-            unchecked,
-            interval_ms,
-            is_former_incomplete,
-        })?);
+        context.output.json(&Set { place, keep_ms, encrypt_to, unchecked, interval_ms, is_former_incomplete })?;
+        context.output.finish()?;
+        return outcome;
     }
     let mut lines = Vec::new();
     if place.is_some() {
@@ -124,7 +120,9 @@ pub(super) async fn to(context: &mut Context, args: ToArgs) -> Result<(), Failur
     if !unchecked.is_empty() {
         lines.push(format!("these members are not reachable, and have not tried it: {}", unchecked.join(", ")));
     }
-    Ok(lines.iter().try_for_each(|line| context.output.line(&printable(line.as_bytes())))?)
+    lines.iter().try_for_each(|line| context.output.line(&printable(line.as_bytes())))?;
+    context.output.finish()?;
+    outcome
 }
 
 pub(super) async fn status(context: &mut Context) -> Result<(), Failure> {

@@ -100,7 +100,7 @@ async fn restore_continuous(
     let buckets = buckets.map_err(|error| Failure::usage(&what, &error.to_string(), "drey backup restore --help"))?;
     let identities = options.identities;
     let mut notes = source.alternatives.clone();
-    warn(&source.warning);
+    let uncertain_end = source.warning.clone();
     let scratch = input.scratch()?;
     let downloads = scratch.path().parent().and_then(|parent| source.keep_downloads(parent));
     if let Some(bytes @ 1..) = downloads.as_ref().map(|downloads| downloads.bytes()) {
@@ -151,7 +151,17 @@ async fn restore_continuous(
         Some(downloads) => downloads.remove(),
         None => {}
     }
-    outcome.map_err(|failure| notes.iter().fold(failure, |failure, note| failure.and_because(note)))
+    outcome.map_err(|failure| {
+        uncertain_end.iter().chain(&notes).fold(failure, |failure, note| failure.and_because(note))
+    })?;
+    let Some(why) = uncertain_end else { return Ok(()) };
+    context.output.finish()?;
+    Err(Failure::new(
+        Exit::ConditionFailed,
+        "the restored data may lack the last writes",
+        why,
+        "drey backup verify FILE",
+    ))
 }
 
 async fn restore_archive(

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
+use drey_client::proto::KeyRange;
 use drey_client::proto::ScanChunk;
 use drey_client::{Bucket, Code, Error, Scan, ScanStream};
 use drey_core::archive;
@@ -21,13 +22,14 @@ use serde::{Deserialize, Serialize};
 use super::checkpoint;
 use super::export_format::{FlagsByKey, Format, FormatName, RowFormat, is_gzip};
 use super::export_rdb::RdbExport;
+use crate::buckets::flags::first_flagged_key;
 use crate::habits::elsewhere::Sought;
 use crate::habits::words;
 use crate::keys::key_path::implied_bucket;
 use crate::keys::scan::{AFTER_LOST_SNAPSHOT, SnapshotOption};
 use crate::output::file::OutputFile;
 use crate::output::progress::Progress;
-use crate::output::{note, shell_word};
+use crate::output::{note, printable, shell_word};
 use crate::resp::database_of_bucket;
 use crate::{Context, Exit, Failure};
 
@@ -53,6 +55,9 @@ pub struct ExportArgs {
     /// bucket has changed and has no history.
     #[arg(long)]
     resume: bool,
+    /// Write CSV or RDB even if keys have flags of Consul, which only JSON keeps
+    #[arg(long)]
+    accept_losses: bool,
     #[command(flatten)]
     snapshot: SnapshotOption,
 }
@@ -80,6 +85,9 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     {
         return Err(failure.with(of_prefix));
     }
+    if !args.accept_losses && !matches!(format, Format::Rows(RowFormat::Json)) {
+        refuse_flags(context, &bucket, &args.file).await?;
+    }
     let exported = match format {
         Format::Rows(format) => export_rows(context, args, format).await,
         Format::Rdb(dialect) => export_rdb(context, args, dialect).await,
@@ -94,6 +102,19 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     }
     note::report(of_prefix);
     Ok(())
+}
+
+/// Fails if a key of the bucket has flags.
+async fn refuse_flags(context: &Context, bucket: &str, file: &Path) -> Result<(), Failure> {
+    // If this fails, the export itself says why.
+    if !context.client.describe_bucket(bucket).await.is_ok_and(|described| described.has_flags) {
+        return Ok(());
+    }
+    let flagged = first_flagged_key(&context.client.bucket(bucket), KeyRange::default()).await;
+    let Some(key) = flagged.map_err(|error| failed(context, bucket, file, None, &error))? else { return Ok(()) };
+    let why = format!("`{}` has flags of Consul, for which this format has no place", printable(&key));
+    let next = "the same command with --format json, or with --accept-losses";
+    Err(Failure::new(Exit::Refused, "nothing was exported", why, next))
 }
 
 /// An export that names no bucket stands for all data. If it has none of that, it must not replace an earlier file.

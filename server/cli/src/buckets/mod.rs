@@ -4,6 +4,7 @@ pub(crate) mod checkpoint;
 pub(crate) mod export;
 mod export_format;
 mod export_rdb;
+pub(crate) mod flags;
 pub(crate) mod folders;
 pub(crate) mod import;
 pub(crate) mod protect;

@@ -18,6 +18,7 @@ use serde::Serialize;
 use super::diff::{Difference, after, range_of};
 use super::staged_copy::StagedCopy;
 use super::writer::Writer;
+use crate::buckets::flags::first_flagged_key;
 use crate::output::printable;
 use crate::output::progress::Progress;
 use crate::resp::Connection;
@@ -114,19 +115,11 @@ pub(super) async fn copy(context: &mut Context, args: CopyArgs) -> Result<(), Fa
 
 /// Fails if a key of the source has flags, which no conditional write can carry.
 async fn refuse_flags(context: &Context, args: &CopyArgs, range: KeyRange) -> Result<(), Failure> {
-    let source = context.client.bucket(&args.from);
-    let mut next = Some(range.start.unwrap_or_default());
-    while let Some(start) = next {
-        let page =
-            source.scan_flags(start, range.end.clone(), None).await.map_err(|error| failed(context, args, &error))?;
-        if let Some(flagged) = page.entries.iter().find(|entry| entry.flags != 0) {
-            let why = format!("`{}` has flags of Consul, which a copy would lack", printable(&flagged.key));
-            let next = "drey export and drey import, which keep them; or the same command with --accept-losses";
-            return Err(Failure::new(Exit::Refused, "nothing was copied", why, next));
-        }
-        next = page.next;
-    }
-    Ok(())
+    let flagged = first_flagged_key(&context.client.bucket(&args.from), range).await;
+    let Some(key) = flagged.map_err(|error| failed(context, args, &error))? else { return Ok(()) };
+    let why = format!("`{}` has flags of Consul, which a copy would lack", printable(&key));
+    let next = "drey export and drey import, which keep them; or the same command with --accept-losses";
+    Err(Failure::new(Exit::Refused, "nothing was copied", why, next))
 }
 
 fn failed(context: &Context, args: &CopyArgs, error: &Error) -> Failure {

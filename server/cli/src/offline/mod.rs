@@ -3,6 +3,7 @@
 pub(crate) mod recovered;
 pub(crate) mod recovery_plan;
 mod saved_file;
+mod saved_state;
 
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -185,6 +186,13 @@ struct Saved<'a> {
     ttl_ms: Option<u64>,
     #[serde(skip_serializing_if = "is_false")]
     set_aside: bool,
+    /// See [`saved_state`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    applied: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bucket_ttl_ms: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    bucket_max_bytes: Option<u64>,
 }
 
 fn is_false(flag: &bool) -> bool {
@@ -207,7 +215,8 @@ fn salvage(common: &CommonArgs, args: &RecoverArgs) -> Result<(), Failure> {
     let (mut file, mut archive) = (args.save.clone().map(SavedFile::create), None);
     file.iter_mut().try_for_each(SavedFile::sync)?;
     let spinner = Spinner::counting("reading the data of the node", "keys");
-    let mut save_entry = |SalvagedEntry { bucket, entry, is_divergent: set_aside }: SalvagedEntry| {
+    let mut save_entry = |salvaged: SalvagedEntry| {
+        let SalvagedEntry { bucket, entry, is_divergent: set_aside, applied, default_ttl_ms, max_bytes } = salvaged;
         spinner.add();
         let Some(file) = &mut file else { return };
         let part = entry.collection_part();
@@ -226,7 +235,19 @@ fn salvage(common: &CommonArgs, args: &RecoverArgs) -> Result<(), Failure> {
         file.write(|file| {
             serde_json::to_writer(
                 &mut *file,
-                &Saved { bucket, key, value, order, collection, version, ttl_ms, set_aside },
+                &Saved {
+                    bucket,
+                    key,
+                    value,
+                    order,
+                    collection,
+                    version,
+                    ttl_ms,
+                    set_aside,
+                    applied: applied.map(|index| index.0),
+                    bucket_ttl_ms: default_ttl_ms,
+                    bucket_max_bytes: max_bytes,
+                },
             )?;
             file.write_all(b"\n")
         });
@@ -239,6 +260,16 @@ fn salvage(common: &CommonArgs, args: &RecoverArgs) -> Result<(), Failure> {
     let report = files.salvage_with_histories(&mut save_entry, &mut save_history);
     let report = report.map_err(|error| failure("cannot read the data", &error, ""))?;
     drop(spinner);
+    if let Some(file) = &mut file
+        && report.has_other_members
+    {
+        for state in saved_state::states_of(&report) {
+            file.write(|file| {
+                serde_json::to_writer(&mut *file, &state)?;
+                file.write_all(b"\n")
+            });
+        }
+    }
     file.iter_mut().chain(&mut archive).try_for_each(SavedFile::sync)?;
     let mut output = Output::stdout(common.output);
     for (name, salvaged) in &report.buckets {

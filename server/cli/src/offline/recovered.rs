@@ -15,6 +15,7 @@ use drey_rows::ROW_BYTES_MAX;
 use drey_service::json;
 use serde::Deserialize;
 
+use super::saved_state::{LINE_START, SavedStates};
 use crate::limited_input;
 
 /// The size of the entries in one block.
@@ -34,6 +35,9 @@ struct Row {
     ttl_ms: Option<u64>,
     #[serde(default)]
     set_aside: bool,
+    applied: Option<u64>,
+    bucket_ttl_ms: Option<u64>,
+    bucket_max_bytes: Option<u64>,
 }
 
 /// An iterator over the parts of the archive. It ends after an error.
@@ -50,6 +54,7 @@ pub(crate) struct RecoveredFile<R> {
     start: Option<Bytes>,
     /// The last part of a collection in this bucket.
     last_part: Option<Part>,
+    states: SavedStates,
 }
 
 impl<R: BufRead> RecoveredFile<R> {
@@ -68,11 +73,12 @@ impl<R: BufRead> RecoveredFile<R> {
             bytes: 0,
             start: Some(start),
             last_part: None,
+            states: SavedStates::default(),
         }
     }
 
     /// Reads the next line. Skips divergent data that was set aside, because the cluster does not
-    /// have it.
+    /// have it, and the keys of which another node had a later state.
     fn row(&mut self) -> Result<Option<Row>, String> {
         loop {
             self.number += 1;
@@ -82,8 +88,14 @@ impl<R: BufRead> RecoveredFile<R> {
             if line.is_empty() {
                 return Ok(None);
             }
+            if line.starts_with(LINE_START) {
+                self.states.add(&line).map_err(at)?;
+                continue;
+            }
             let row: Row = json::parse(&line).map_err(at)?;
-            if !row.set_aside {
+            let is_outdated =
+                row.applied.is_some_and(|applied| self.states.know_better(&row.bucket, &row.key.0, applied));
+            if !row.set_aside && !is_outdated {
                 return Ok(Some(row));
             }
         }
@@ -112,8 +124,13 @@ impl<R: BufRead> RecoveredFile<R> {
                     return Err(format!("line {}: bucket {} is in two places", self.number, row.bucket));
                 }
                 let version = Version(row.version);
-                let bucket =
-                    ArchivedBucket { name, created_ms: self.now_ms, version, default_ttl_ms: None, max_bytes: None };
+                let bucket = ArchivedBucket {
+                    name,
+                    created_ms: self.now_ms,
+                    version,
+                    default_ttl_ms: row.bucket_ttl_ms,
+                    max_bytes: row.bucket_max_bytes,
+                };
                 part.extend(archive.bucket(&bucket));
                 self.bucket = Some(row.bucket.clone());
             }
@@ -202,6 +219,16 @@ mod tests {
         };
         let twice = |key| large(key).repeat(2);
         assert_eq!(convert(&[twice(1), twice(2), twice(3)].concat()).as_deref(), Ok("1 bucket with 3 keys"));
+    }
+
+    #[test]
+    fn a_key_that_a_later_state_lacks_stays_deleted_unless_it_is_in_a_gap() {
+        let row = |bucket, key| format!(r#"{{"bucket":"{bucket}","key":"{key}","value":"","version":1,"applied":5}}"#);
+        let keys = [row("a", "deleted"), row("a", "unreadable"), row("dropped", "k")].join("\n");
+        for (applied, summary) in [(5, "2 buckets with 3 keys"), (6, "1 bucket with 1 key")] {
+            let state = format!(r#"{{"applied":{applied},"group":1,"groups":1,"gaps":{{"a":[["e",null]]}}}}"#);
+            assert_eq!(convert(&format!("{state}\n{keys}\n")).as_deref(), Ok(summary));
+        }
     }
 
     #[test]
