@@ -9,7 +9,6 @@
 //! - [`terminal`] sets up the terminal, and restores it at the end.
 
 mod app;
-mod backend;
 mod changes;
 mod draw;
 mod events;

@@ -1,6 +1,6 @@
 //! Sets up the terminal for `drey top`, and restores it at the end, also after a panic or a signal.
 
-use std::io::{self, IsTerminal};
+use std::io::{self, BufWriter, IsTerminal, Stdout};
 use std::thread;
 
 use crossterm::cursor::Show;
@@ -8,17 +8,16 @@ use crossterm::event::{self, Event, KeyEvent, KeyEventKind};
 use crossterm::execute;
 use crossterm::terminal::{EnterAlternateScreen, LeaveAlternateScreen, disable_raw_mode, enable_raw_mode};
 use ratatui_core::terminal::{Frame, Terminal as RatatuiTerminal};
+use ratatui_crossterm::CrosstermBackend;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use signal_hook::iterator::Signals;
 use tokio::sync::mpsc;
-
-use super::backend::CrosstermBackend;
 
 /// The most keys that wait to be handled.
 const KEYS_WAITING_MAX: usize = 64;
 
 /// The terminal in full-screen mode. Dropping this restores it.
-pub(super) struct Terminal(RatatuiTerminal<CrosstermBackend>);
+pub(super) struct Terminal(RatatuiTerminal<CrosstermBackend<BufWriter<Stdout>>>);
 
 impl Terminal {
     /// # Errors
@@ -36,10 +35,10 @@ impl Terminal {
             report(panic);
         }));
         enable_raw_mode()?;
-        let opened =
-            execute!(io::stdout(), EnterAlternateScreen).and_then(|()| RatatuiTerminal::new(CrosstermBackend::new()));
+        let opened = execute!(io::stdout(), EnterAlternateScreen)
+            .and_then(|()| RatatuiTerminal::new(CrosstermBackend::new(BufWriter::new(io::stdout()))));
         let mut terminal = Terminal(opened.inspect_err(|_| restore())?);
-        terminal.0.clear()?;
+        terminal.clear()?;
         Ok(terminal)
     }
 
@@ -50,7 +49,9 @@ impl Terminal {
 
     /// Clears the screen, so that the next `draw` draws everything.
     pub(super) fn clear(&mut self) -> io::Result<()> {
-        self.0.clear()
+        // `Terminal::clear` would ask for the cursor's position, whose answer the thread for keys takes.
+        let size = self.0.size()?;
+        self.0.resize(size.into())
     }
 }
 
