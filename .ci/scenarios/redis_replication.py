@@ -120,24 +120,6 @@ def importing_state(cleanup, directory):
     check(following.switch() == 5, "an aborted import does not say that it has switched")
 
 
-def earlier_release(cleanup, directory):
-    """Before format 18, a bucket had this key instead of the importing state."""
-    source = Redis(cleanup, directory, *NO_DELAY).start()
-    source.ask("MSET", "a", 1, "b", 2)
-    for option, later_writes, code, keys in (
-        ("--finish", [], 0, [b"a"]),
-        ("--once", [], 0, [b"a", b"b"]),
-        ("--once", [("SET", "c", 1)], 5, [b"a", b"c", b"drey:unfinished-import"]),
-    ):
-        drey = Drey(cleanup, directory)
-        mark = ("SET", "drey:unfinished-import", f"following {source.address} 7")
-        for write in [("SET", "a", 1), mark, *later_writes]:
-            drey.ask(*write)
-        done = drey.run("import", option, f"redis://{source.address}")
-        found = (done.returncode, drey.ask("KEYS", "*"), drey.ask("SET", "k", 1))
-        check(found == (code, keys, b"OK"), f"{option} after {len(later_writes)} writes of a program")
-
-
 def replica_as_source(cleanup: contextlib.ExitStack, directory: Path) -> None:
     """A replica names its selected database in its copy, and sends no SELECT until its primary does."""
     primary, replica = with_replica(cleanup, directory)
@@ -316,7 +298,7 @@ def million(_cleanup, directory):
 
 
 def script(_cleanup, directory):
-    usual = (resumption, importing_state, earlier_release, replica_as_source, advised_rights, switch)
+    usual = (resumption, importing_state, replica_as_source, advised_rights, switch)
     parts = {part.__name__: part for part in (*usual, faults, million)}
     for argument in sys.argv[1:] or [*list(parts)[: len(usual)], *(f"faults={seed}" for seed in range(SEEDS))]:
         name, *seeds = argument.split("=")

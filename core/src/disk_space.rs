@@ -9,6 +9,7 @@
 //! The store's indexes grow with its data, and stay in memory. A node whose indexes outgrow their part of its memory
 //! budget has no space for more data either, so it acts and reports to its peers in the same way.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use crate::archive::is_unfinished;
@@ -20,7 +21,6 @@ use crate::name::BucketName;
 use crate::operation::key_uses::{Effect, KeyUse, UsesKeys};
 use crate::operation::{Command, LimitStatus, SpaceNeeded, Write};
 use crate::small_limits;
-use crate::sorted::SortedMap;
 use crate::system::access::is_place;
 use crate::types::NodeId;
 
@@ -126,7 +126,7 @@ pub(crate) struct DiskSpaces {
     /// The last report to the leaders, and its time.
     last_report: (DiskSpaceLevel, u64),
     /// Peers with low disk space, and until when their report is valid.
-    peers: SortedMap<NodeId, (DiskSpaceLevel, u64)>,
+    peers: BTreeMap<NodeId, (DiskSpaceLevel, u64)>,
     /// The number of writes that were refused for the disks, and for the indexes.
     refused_for_disks: u64,
     refused_for_indexes: u64,

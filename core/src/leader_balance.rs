@@ -6,10 +6,10 @@
 //! transfers one group at a time, so that writes to the other groups continue.
 
 use std::cmp::{Ordering, Reverse};
+use std::collections::BTreeMap;
 
 use crate::operation::GroupStatus;
 use crate::raft::LeaderRank;
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, NodeId};
 
 /// How long a leader keeps a group before it may transfer it to a member of equal rank.
@@ -92,7 +92,7 @@ impl LeadershipOffer {
 
 /// Returns one of the groups in `led` that `own` should transfer, and the member that should lead it.
 pub(crate) fn next(groups: &[GroupStatus], own: NodeId, led: &[LedGroup]) -> Option<(GroupId, NodeId)> {
-    let mut leads: SortedMap<Option<NodeId>, usize> = SortedMap::new();
+    let mut leads: BTreeMap<Option<NodeId>, usize> = BTreeMap::new();
     for group in groups {
         *leads.entry(group.leader).or_default() += 1;
     }

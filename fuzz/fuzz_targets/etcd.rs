@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_node::{Node, runtime};
 use drey_service::rpc::{Format, Method};
-use drey_service::{Backend, Budgets, Call, Caller, Protocol, Settings, Shards};
+use drey_service::{Backend, Budgets, Call, Caller, Protocol, Settings};
 use futures_lite::{AsyncReadExt, StreamExt, future, stream};
 use libfuzzer_sys::fuzz_target;
 
@@ -34,7 +34,7 @@ const PATIENCE: Duration = Duration::from_millis(20);
 static NODE: LazyLock<Node> = LazyLock::new(|| {
     let budgets = Budgets::new(&Settings::default());
     node::start(Arc::new(move |handle, mut stream, _| {
-        let call = Call::new(Shards::new(handle).into_any(), budgets.connect().0, Caller::of(&stream), Protocol::Grpc);
+        let call = Call::new(Backend::new(handle), budgets.connect().0, Caller::of(&stream), Protocol::Grpc);
         Box::pin(async move {
             let mut data = Vec::new();
             stream.read_to_end(&mut data).await.expect("the client waits");

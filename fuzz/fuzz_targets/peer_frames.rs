@@ -142,12 +142,12 @@ fn arrive(cluster: &mut Cluster, (from, to): (u64, u64), format: u8, envelopes: 
 
     let format = FORMAT_OLDEST + u16::from(format) % (FORMAT - FORMAT_OLDEST + 1);
     let mut notices = Vec::new();
-    let Ok(read) = FrameReader::of(format).read_with_notices(Bytes::from(bytes), &mut notices) else { return };
+    let Ok(read) = FrameReader::of(format).receive(Bytes::from(bytes), &mut notices) else { return };
     for notice in notices {
         cluster.node(to).inbox(0).notice(NodeId(from), notice);
     }
     for envelope in read.expect("the first frame of its link") {
-        cluster.node(to).inbox(0).push(Input::Message(NodeId(from), envelope));
+        cluster.node(to).inbox(0).add(Input::Message(NodeId(from), envelope));
     }
     cluster.turn(to, false);
 }

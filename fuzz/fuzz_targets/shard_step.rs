@@ -102,7 +102,7 @@ impl TestShard {
         };
         let (shard, worker) = start_shard(config, 1, now, &log, MemoryStore::new()).expect("an empty start");
         let mut inbox = Inbox::default();
-        inbox.push(Input::PeerUp(NodeId(2), FORMAT));
+        inbox.add(Input::PeerUp(NodeId(2), FORMAT));
         TestShard { shard, worker, inbox, now, pending: PendingEffects::default(), requests: 0 }
     }
 
@@ -114,13 +114,13 @@ impl TestShard {
             1 => self.inbox.extend_with(self.pending.disk.pop_front()),
             2 => {
                 let job = self.pending.jobs.pop_front();
-                let done = job.map(|job| Input::Storage(self.worker.run(job)));
+                let done = job.map(|job| Input::Storage(self.worker.perform(job)));
                 self.inbox.extend_with(done);
             }
-            3 if kind & 0x20 != 0 => self.inbox.push(Input::HandOver),
-            3 => self.inbox.push(Input::PeerUp(peer, FORMAT)),
-            4 if kind & 0x20 != 0 => self.inbox.push(Input::PeerGone(peer)),
-            4 => self.inbox.push(Input::PeerDown(peer)),
+            3 if kind & 0x20 != 0 => self.inbox.add(Input::HandOver),
+            3 => self.inbox.add(Input::PeerUp(peer, FORMAT)),
+            4 if kind & 0x20 != 0 => self.inbox.add(Input::PeerGone(peer)),
+            4 => self.inbox.add(Input::PeerDown(peer)),
             5 => {
                 if let Ok(command) = Command::decode(bytes.part().to_vec().into()) {
                     self.request(Operation::Write(command), bytes.byte());
@@ -134,14 +134,16 @@ impl TestShard {
             7 => {
                 // The frame needs a valid checksum, since the reader rejects all others. A faulty
                 // peer can compute it as well.
-                if let Ok(Some(envelopes)) = FrameReader::default().read(bytes.part().to_vec().into()) {
-                    envelopes.into_iter().for_each(|envelope| self.inbox.push(Input::Message(peer, envelope)));
+                if let Ok(Some(envelopes)) =
+                    FrameReader::of(FORMAT).receive(bytes.part().to_vec().into(), &mut Vec::new())
+                {
+                    envelopes.into_iter().for_each(|envelope| self.inbox.add(Input::Message(peer, envelope)));
                 }
             }
             _ => {
                 if let Ok(message) = Message::decode(bytes.part().to_vec().into()) {
                     let envelope = Envelope { group: GroupId(u32::from(kind >> 4) & 1), body: Body::Raft(message) };
-                    self.inbox.push(Input::Message(peer, envelope));
+                    self.inbox.add(Input::Message(peer, envelope));
                 }
             }
         }
@@ -154,7 +156,7 @@ impl TestShard {
         self.requests += 1;
         let deadline_ms = self.now.mono_ms + u64::from(deadline) * 100;
         // A full inbox may refuse the request.
-        let _ = self.inbox.request(RequestId(self.requests), Request { deadline_ms, operation });
+        let _ = self.inbox.add_request(RequestId(self.requests), Request { deadline_ms, operation });
     }
 }
 
@@ -165,7 +167,7 @@ trait ExtendWith {
 
 impl ExtendWith for Inbox {
     fn extend_with(&mut self, input: Option<Input>) {
-        input.into_iter().for_each(|input| self.push(input));
+        input.into_iter().for_each(|input| self.add(input));
     }
 }
 

@@ -32,6 +32,8 @@ fn main() -> ExitCode {
             start::run(&args, &cli.common).into()
         }
         Command::Config(command) => cli::config(&cli.common, command),
+        Command::Context { command } => cli::context(cli.common, cli.given, command),
+        Command::Version => cli::version(&cli.common),
         Command::Secret => cli::secret(&cli.common).into(),
         Command::Cert(command) => cli::cert(&cli.common, command).into(),
         Command::Completions(args) => cli::completions(&cli.common, &args),

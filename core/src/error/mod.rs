@@ -5,7 +5,9 @@ mod reasons;
 use thiserror::Error;
 
 pub(crate) use reasons::LOST_DIRECTORY;
-pub use reasons::{Reason, names_lost_directory};
+pub use reasons::names_lost_directory;
+
+use crate::operation::keyspace::Refusal;
 
 /// Why a request failed. `Display` is the message for people, [`Error::code`] the name for
 /// programs.
@@ -63,6 +65,21 @@ pub enum Error {
     /// The caller does not have the permission. Nothing was changed. The message says who has it.
     #[error("{0}")]
     PermissionDenied(String),
+    /// The bucket has not reached a version or a time.
+    #[error("{0}")]
+    FutureVersion(String),
+    /// The bucket has no history.
+    #[error("{0}")]
+    NoHistory(String),
+    /// The bucket follows another store, and takes no other writes.
+    #[error("{0}")]
+    Importing(String),
+    /// The write was applied, but a repeated attempt cannot get its reply.
+    #[error("{0}")]
+    ReplyLost(String),
+    /// A keyspace has refused a call.
+    #[error("{}", .0.text())]
+    Keyspace(Refusal),
     /// An error with an explanation for people. For programs, it is the same as the error itself.
     #[error("{error}: {why}")]
     Explained {
@@ -87,7 +104,7 @@ impl Error {
         match self {
             Error::BucketNotFound(_) => "bucket_not_found",
             Error::BucketExists(_) => "bucket_exists",
-            Error::InvalidArgument(_) => "invalid_argument",
+            Error::InvalidArgument(_) | Error::Keyspace(Refusal::TooManyKeys) => "invalid_argument",
             Error::ConditionFailed => "condition_failed",
             Error::NoLeader => "no_leader",
             Error::NotReady(_) => "not_ready",
@@ -95,16 +112,14 @@ impl Error {
             Error::SessionExpired => "session_expired",
             Error::Overloaded(_) => "overloaded",
             Error::QuotaExceeded(_) => "quota_exceeded",
-            Error::Refused(_) => match Reason::of(self) {
-                Some(Reason::FutureVersion) => "future_version",
-                Some(Reason::NoHistory) => "no_history",
-                _ => "refused",
-            },
+            Error::Refused(_) | Error::Importing(_) | Error::Keyspace(Refusal::LeaseExists) => "refused",
+            Error::FutureVersion(_) => "future_version",
+            Error::NoHistory(_) => "no_history",
             Error::DeadlineExceeded => "deadline_exceeded",
             Error::Compacted(_) => "compacted",
-            Error::DataLoss(_) if Reason::of(self) == Some(Reason::ReplyLost) => "reply_lost",
+            Error::ReplyLost(_) => "reply_lost",
             Error::DataLoss(_) => "data_loss",
-            Error::NotFound(_) => "not_found",
+            Error::NotFound(_) | Error::Keyspace(Refusal::KeyNotFound | Refusal::LeaseNotFound) => "not_found",
             Error::Unauthenticated(_) => "unauthenticated",
             Error::PermissionDenied(_) => "permission_denied",
             Error::Explained { error, .. } => error.code(),

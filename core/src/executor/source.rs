@@ -1,5 +1,6 @@
 //! The direct reads of a round, from one view of the store.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::{fmt, mem};
 
@@ -22,7 +23,6 @@ use crate::machine::keys::DataPrefix;
 use crate::machine::{Catalog, Failure, ScanEnd, StoredPages, ValueRecord};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::Entry;
-use crate::sorted::SortedMap;
 use crate::storage_jobs::StateView;
 use crate::store::StoreError;
 use crate::types::{GroupId, LogIndex, Term, Version};
@@ -111,7 +111,7 @@ impl ViewPages {
 #[derive(Default)]
 struct ReadPages {
     /// Those that no edit holds.
-    by_id: SortedMap<(LogIndex, u64), Bytes>,
+    by_id: BTreeMap<(LogIndex, u64), Bytes>,
     bytes_of_task: usize,
     /// The size of the task's keys and values, which leave less memory for pages.
     other_bytes_of_task: usize,

@@ -4,10 +4,11 @@
 //! elements for the first waiters, and wakes them. Each then sends its task again. Waiters also
 //! return every [`Waiter::POLL_MS`], which makes them known to a new leader.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::collection::Kind;
 use crate::limits::WAITERS_MAX;
 use crate::name::Key;
-use crate::sorted::{SortedMap, SortedSet};
 
 /// A waiter is forgotten if it does not return within this time, or within the shorter one after it
 /// was woken.
@@ -34,14 +35,14 @@ pub(super) type Queue = (Key, Kind);
 
 #[derive(Debug, Default)]
 pub(crate) struct Waiters {
-    queues: SortedMap<Queue, SortedSet<Waiter>>,
-    all: SortedMap<Waiter, Waiting>,
+    queues: BTreeMap<Queue, BTreeSet<Waiter>>,
+    all: BTreeMap<Waiter, Waiting>,
     /// The total length of the queues.
     count: usize,
     now_ms: u64,
     sweep_ms: u64,
     /// The queues whose waiters may have to be woken after this round.
-    pub(super) touched: SortedSet<Queue>,
+    pub(super) touched: BTreeSet<Queue>,
 }
 
 #[derive(Debug)]

@@ -6,13 +6,13 @@
 //! The marks are only in memory, and differ between replicas. So only tasks may read them, never a write that is being
 //! applied. A mark that is forgotten counts as taken away.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::name::BucketName;
-use crate::sorted::SortedMap;
 use crate::types::Term;
 
 /// A mark lasts at least until so many other keys of its group have got one.
@@ -32,8 +32,8 @@ struct Shared {
 /// The marks by the fingerprints of their keys.
 #[derive(Debug, Default)]
 struct Marks {
-    recent: SortedMap<u64, u64>,
-    older: SortedMap<u64, u64>,
+    recent: BTreeMap<u64, u64>,
+    older: BTreeMap<u64, u64>,
     issued: u64,
 }
 

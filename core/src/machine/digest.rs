@@ -11,7 +11,6 @@ use crate::machine::record::Meta;
 use crate::machine::sessions::records::agreed_parts;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
-use crate::sorted::IndirectSort;
 use crate::store::{Read, StoreError};
 
 /// How many bytes each record and each range counts in addition to its own, so that a part has a
@@ -38,7 +37,7 @@ impl Machine {
     pub(crate) fn agreed_ranges(&self) -> Vec<StoreRange> {
         let mut ranges = self.bucket_ranges();
         ranges.extend([KIND_BUCKET, KIND_MEMBERS, KIND_SESSION].map(|kind| self.generation().kind_range(kind)));
-        ranges.indirect_sort();
+        ranges.sort();
         ranges
     }
 

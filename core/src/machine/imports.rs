@@ -4,6 +4,7 @@
 //! A keyspace has its position in its history, as before format 18. There, the record (`i`) only adds the time of
 //! the last step.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,14 +21,13 @@ use crate::name::BucketName;
 use crate::operation::keyspace::KeyspaceWrite;
 use crate::operation::replication::{ETCD, Import, ImportInfo, ReplicationStep, Token};
 use crate::operation::{Command, Entry, Reply, Write};
-use crate::sorted::SortedMap;
 use crate::wire::format::FORMAT_WITH_FORKS;
 
 const SOURCE_BYTES_MAX: usize = 512;
 /// Enough for the positions of a Redis cluster with 500 shards.
 const PROGRESS_BYTES_MAX: usize = 64 << 10;
 
-pub(super) type Imports = SortedMap<BucketName, Import>;
+pub(super) type Imports = BTreeMap<BucketName, Import>;
 
 pub(super) fn ensure(holds: bool, why: &str) -> Result<(), Error> {
     if holds { Ok(()) } else { Err(Error::Refused(format!("the import is not possible: {why}"))) }

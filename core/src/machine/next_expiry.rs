@@ -1,11 +1,11 @@
 //! The time at which the next key expires, for each bucket.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use crate::codec::DecodeError;
 use crate::machine::keys::Generation;
 use crate::machine::record::damaged;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 
@@ -17,9 +17,9 @@ use crate::types::Version;
 #[derive(Clone, Debug, Default)]
 pub(super) struct NextExpiries {
     /// By the buckets' data versions.
-    by_bucket: SortedMap<Version, u64>,
+    by_bucket: BTreeMap<Version, u64>,
     /// The buckets in which nothing is due, because they are [importing](super::imports).
-    pub paused: SortedSet<Version>,
+    pub paused: BTreeSet<Version>,
 }
 
 impl NextExpiries {

@@ -17,7 +17,6 @@ use crate::machine::keys::{
 use crate::machine::outlines::first_key;
 use crate::machine::state::Machine;
 use crate::mutation::{Mutation, is_on};
-use crate::sorted::IndirectSort;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::Version;
 
@@ -116,7 +115,7 @@ impl Machine {
         }
         let mut used = self.agreed_ranges();
         used.extend(staging.map(|number| Generation::new(self.group, number).range()));
-        used.indirect_sort();
+        used.sort();
         let (mut start, end) = keys::group_range(self.group);
         used.push((end.clone(), end));
         let mut stray = None;
@@ -159,7 +158,7 @@ impl Machine {
         let (mut start, end) = keys::group_range(self.group);
         let mut kept = vec![self.generation_number()];
         kept.extend(staging);
-        kept.indirect_sort();
+        kept.sort();
         let mut ranges = Vec::with_capacity(kept.len() + 1);
         for number in kept {
             let (kept_start, kept_end) = Generation::new(self.group, number).range();

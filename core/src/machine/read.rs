@@ -1,5 +1,6 @@
 //! Reads of a state: single keys, descriptions of buckets, the members.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -20,7 +21,6 @@ use crate::mutation::{Mutation, is_on};
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::{BucketInfo, Entry, Reply};
 use crate::small_limits;
-use crate::sorted::SortedMap;
 use crate::store::{Read, StoreError};
 use crate::system::Members;
 use crate::types::{GroupId, LogIndex, NodeId, Term, Version};
@@ -43,12 +43,12 @@ pub(crate) struct Catalog {
     pub(super) generation: Generation,
     pub(super) buckets: Buckets,
     /// The sizes above which the reserves of full buckets begin, by data version.
-    reserves: SortedMap<Version, u64>,
+    reserves: BTreeMap<Version, u64>,
     pub(super) key_counts: KeyCounts,
     pub(super) tallies: Tallies,
     pub(super) walls_ahead_ms: i64,
     /// The sizes of the buckets with a bound, by data version.
-    pub(super) sizes: SortedMap<Version, u64>,
+    pub(super) sizes: BTreeMap<Version, u64>,
     members: Option<Arc<Members>>,
     /// Unlike the other fields, these two also show later entries.
     pub(crate) deletions: Deletions,

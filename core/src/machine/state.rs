@@ -1,7 +1,7 @@
 //! A group's state in memory: its position, its buckets, sessions and members, and what is left to
 //! purge. All of it is loaded from the store at the start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -32,7 +32,6 @@ use crate::machine::sessions::{self, Sessions};
 use crate::name::BucketName;
 use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::shipping::{Position, wall_time_ms};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::storage_jobs::AppliedClock;
 use crate::store::{Read, Store, StoreError, WriteSet};
 use crate::system::{Founder, Members};
@@ -54,7 +53,7 @@ pub struct Machine {
     /// The number of histories that have ended since the start. One that has just begun leaves no other trace.
     pub(crate) ended_histories: u64,
     /// The data versions of dropped and emptied buckets whose keys are still in the store.
-    pub(super) dropped: SortedSet<Version>,
+    pub(super) dropped: BTreeSet<Version>,
     pub(super) purge: PurgePosition,
     pub(super) sessions: Sessions,
     pub(super) idempotency: IdempotencyKeys,
@@ -65,7 +64,7 @@ pub struct Machine {
     pub(super) due: NextExpiries,
     pub(super) sizes: Sizes,
     /// By data version.
-    pub(super) heaps: SortedMap<Version, Heap>,
+    pub(super) heaps: BTreeMap<Version, Heap>,
     pub(super) prepared: Vec<Prepared>,
     pub(super) deletions: Deletions,
     pub(super) absent_keys: AbsentKeys,
@@ -74,7 +73,7 @@ pub struct Machine {
     pub(super) recent_changes: RecentChanges,
     /// The recent changes of each history that was watched here, under its own versions. They end
     /// when the history ends or skips versions.
-    pub(super) watched_histories: SortedMap<BucketName, RecentChanges>,
+    pub(super) watched_histories: BTreeMap<BucketName, RecentChanges>,
     pub(super) key_counts: KeyCounts,
     pub(super) tallies: Tallies,
     /// The record with the names of former keyspaces.
@@ -118,14 +117,14 @@ impl Machine {
             buckets: Buckets::default(),
             schedule: Schedule::default(),
             ended_histories: 0,
-            watched_histories: SortedMap::new(),
+            watched_histories: BTreeMap::new(),
             key_counts: KeyCounts::default(),
             tallies: Tallies::default(),
             former_names: None,
             halt: None,
             pieces: StagedPieces::default(),
             has_rounds: false,
-            dropped: SortedSet::new(),
+            dropped: BTreeSet::new(),
             purge: PurgePosition::default(),
             sessions: Sessions::default(),
             idempotency: IdempotencyKeys::default(),
@@ -133,7 +132,7 @@ impl Machine {
             members: None,
             due: NextExpiries::default(),
             sizes: Sizes::default(),
-            heaps: SortedMap::new(),
+            heaps: BTreeMap::new(),
             prepared: Vec::new(),
             deletions: Deletions::default(),
             absent_keys: AbsentKeys::default(),

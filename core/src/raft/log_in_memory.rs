@@ -3,12 +3,11 @@
 //! messages to peers.
 
 use std::cell::RefCell;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::eraftpb::{ConfState, Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use crate::sorted::{SortedMap, SortedSet};
 use crate::storage_jobs::SnapshotMeta;
 use crate::types::{LogIndex, NodeId, Term};
 
@@ -28,8 +27,8 @@ pub(super) struct LogInMemory {
 /// raft-rs asks through `&self`.
 #[derive(Default)]
 struct Snapshots {
-    available: SortedMap<u64, Snapshot>,
-    wanted: SortedSet<u64>,
+    available: BTreeMap<u64, Snapshot>,
+    wanted: BTreeSet<u64>,
 }
 
 impl LogInMemory {

@@ -67,11 +67,11 @@ impl Message {
     /// Returns at least the number of elements in the lists of an encoded message.
     pub(crate) fn count_elements(bytes: &[u8]) -> usize {
         // The numbers of these fields in Raft's `Message`.
-        const ENTRIES: usize = 7;
-        const SNAPSHOT: usize = 9;
-        let elements = crate::protobuf_fields::fields(bytes).map(|field| match field.number {
+        const ENTRIES: u64 = 7;
+        const SNAPSHOT: u64 = 9;
+        let elements = crate::codec::protobuf::Fields(bytes).map(|(number, content)| match number {
             ENTRIES => 1,
-            SNAPSHOT => field.bytes,
+            SNAPSHOT => content.bytes().len(),
             _ => 0,
         });
         elements.sum()

@@ -1,6 +1,6 @@
 //! One member of a Raft group: its elections, and the messages and proposals that it takes.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use raft::eraftpb::MessageType;
 use raft::{RawNode, ReadOnlyOption, StateRole};
@@ -16,7 +16,6 @@ use super::validation::{self, Receiver, Refused};
 use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::log::{HardState, LogEntry};
 use crate::mutation::{Mutation, is_on};
-use crate::sorted::SortedMap;
 use crate::storage_jobs::SnapshotMeta;
 use crate::types::{GroupId, LogIndex, NodeId, Term};
 
@@ -81,7 +80,7 @@ pub(crate) struct RaftNode {
     /// Ticks since the start.
     pub(super) ticks: u64,
     /// As leader: the tick in which each member last sent something.
-    pub(super) heard: SortedMap<NodeId, u64>,
+    pub(super) heard: BTreeMap<NodeId, u64>,
     /// The commit indexes of the last ticks, the latest first.
     pub(super) recent_commits: VecDeque<LogIndex>,
     pub(super) quickest: Quickest,
@@ -137,7 +136,7 @@ impl RaftNode {
             last_handed_out: config.applied,
             last_change: config.applied,
             ticks: 0,
-            heard: SortedMap::new(),
+            heard: BTreeMap::new(),
             recent_commits: VecDeque::new(),
             quickest: Quickest::default(),
         };

@@ -17,7 +17,6 @@ use crate::machine::{Export, Failure, Machine, ScanEnd, StoredPages, ValueRecord
 use crate::name::{BucketName, Key, KeyRange};
 use crate::operation::Entry;
 use crate::raft::Configuration;
-use crate::sorted::IndirectSort;
 use crate::storage_jobs::Committed;
 use crate::store::{Read, Store, StoreError};
 use crate::types::{LogIndex, NodeId};
@@ -219,8 +218,8 @@ impl Reading<'_> {
     }
 
     fn end(mut self, mut lost: Vec<(Vec<u8>, Vec<u8>)>) -> Salvaged {
-        lost.indirect_sort();
-        self.ends.indirect_sort();
+        lost.sort();
+        self.ends.sort();
         for (from, to) in lost {
             let user_key = |key: &Bytes| key.slice(self.prefix..);
             let behind = self.ends.partition_point(|key| key[..] < from[..]);

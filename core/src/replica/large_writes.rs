@@ -4,7 +4,7 @@
 //! them. The writes of one bucket keep the order in which they were accepted: a round relies on that.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use crate::knobs::Knob;
 use crate::machine::Portions;
@@ -13,7 +13,6 @@ use crate::machine::pieces::Piece;
 use crate::name::BucketName;
 use crate::operation::{Command, Write};
 use crate::replica::proposals::{Accepted, Waiter};
-use crate::sorted::SortedSet;
 use crate::types::LogIndex;
 
 /// The most pieces that are proposed and not applied.
@@ -29,7 +28,7 @@ pub(super) struct LargeWrites {
     /// The size of the current write and of those that are held.
     pub bytes: usize,
     /// Their buckets.
-    buckets: SortedSet<BucketName>,
+    buckets: BTreeSet<BucketName>,
     under_way: VecDeque<LogIndex>,
 }
 

@@ -1,12 +1,11 @@
 //! How a replica transfers its leadership, and to which member.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::mutation::{Mutation, is_on};
 use crate::raft::LeaderRank;
 use crate::replica::lag::Lag;
 use crate::replica::{Replica, Turn};
-use crate::sorted::{IndirectSort, SortedMap};
 use crate::types::NodeId;
 
 /// After this many election timeouts without a sync of its log, a leader that found no transferee
@@ -20,7 +19,7 @@ const CHOSEN_WITHIN_MS: u64 = 5_000;
 #[derive(Debug, Default)]
 pub(super) struct Succession {
     /// The ranks that the followers have reported in this leader's term.
-    pub(super) ranks: SortedMap<NodeId, LeaderRank>,
+    pub(super) ranks: BTreeMap<NodeId, LeaderRank>,
     /// When an operator last asked for this member as the leader.
     chosen_ms: Option<u64>,
 }
@@ -87,7 +86,7 @@ impl Replica {
     /// members that did not take it.
     pub(super) fn transfer_leadership_in_turn(&mut self, is_linked: impl Fn(NodeId) -> bool, attempt: u64) {
         let mut able: Vec<NodeId> = self.raft.voters().into_iter().filter(|voter| is_linked(*voter)).collect();
-        able.indirect_sort_by_key(|voter| (*voter <= self.node, *voter));
+        able.sort_by_key(|voter| (*voter <= self.node, *voter));
         let transferee = (attempt as usize).checked_rem(able.len()).map(|turn| able[turn]);
         transferee.into_iter().for_each(|transferee| self.raft.transfer_leadership(transferee));
     }

@@ -5,11 +5,10 @@ use crate::machine::entry::EntryBuilder;
 use crate::mutation::ExtraMutation;
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
-use crate::sorted::SortedMap;
 use crate::system::reconcile::{Replication, Step, View};
 use crate::system::{Founder, Members, SystemWrite};
 use crate::types::{LogIndex, NodeId, Term};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The time between two reports about the same members that have left the group.
 const REPORT_EVERY_MS: u64 = 1_000;
@@ -26,7 +25,7 @@ pub(super) struct Membership {
     /// The members that must catch up before this leader removes a voter.
     pub(super) awaited: Vec<NodeId>,
     /// The leaving members that count as running, and when there last was a link to each.
-    leaving_seen_ms: SortedMap<NodeId, u64>,
+    leaving_seen_ms: BTreeMap<NodeId, u64>,
 }
 
 /// Whether a majority has the current configuration on disk.
@@ -55,7 +54,7 @@ impl Membership {
             confirmation: Confirmation { is_wanted, entry: None, voters },
             reported_ms: None,
             awaited: Vec::new(),
-            leaving_seen_ms: SortedMap::new(),
+            leaving_seen_ms: BTreeMap::new(),
         }
     }
 

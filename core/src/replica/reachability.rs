@@ -10,13 +10,12 @@
 //! A message counts as a sign of life only if this node has a link to its sender. A link is closed when its frames are
 //! not acknowledged, so the two together are a round trip.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::config::Timing;
 use crate::mutation::ExtraMutation;
 use crate::replica::gaps::Gaps;
 use crate::replica::{Replica, Turn};
-use crate::sorted::SortedMap;
 use crate::types::NodeId;
 use crate::wire::envelope::Body;
 
@@ -36,7 +35,7 @@ const ELECTION_TIMEOUTS_MAX: u64 = 4;
 pub(crate) struct Reachability {
     ticks: u64,
     /// The tick of the last message from each member.
-    heard: SortedMap<NodeId, u64>,
+    heard: BTreeMap<NodeId, u64>,
     /// The tick of the last sign of a leader with a majority.
     led: u64,
     /// That sign is so recent that the leader is taken to be in reach.

@@ -6,12 +6,11 @@
 //! reads that had begun before it, because it says nothing about writes that were acknowledged since. It must count for
 //! those, or no read would end on a link whose round trip is longer than the time between two questions.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::machine::expiry::due_reads::AwaitedExpiry;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::ReadOp;
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, LogIndex, RequestId, Term};
 
 /// The most questions of a round whose answers still count.
@@ -58,7 +57,7 @@ pub(super) struct Reads {
     /// The questions of the round that is under way, the oldest first.
     round: VecDeque<Question>,
     /// Reads that wait until the entry at their read index is applied.
-    confirmed: SortedMap<LogIndex, Confirmed>,
+    confirmed: BTreeMap<LogIndex, Confirmed>,
     pub(super) expiring: Vec<ExpiringRead>,
     next_context: u128,
 }
@@ -89,7 +88,7 @@ impl Reads {
             stale: Vec::new(),
             new: Vec::new(),
             round: VecDeque::new(),
-            confirmed: SortedMap::new(),
+            confirmed: BTreeMap::new(),
             expiring: Vec::new(),
             next_context,
         }
@@ -199,7 +198,7 @@ impl Reads {
 
     /// Takes the reads that wait for entries after `last`.
     pub(super) fn take_behind(&mut self, last: LogIndex) -> Vec<WaitingRead> {
-        let behind = self.confirmed.remove_if(|index, _| *index > last);
+        let behind = self.confirmed.extract_if(.., |index, _| *index > last).collect::<Vec<_>>();
         behind.into_iter().flat_map(|(_, confirmed)| confirmed.reads).collect()
     }
 

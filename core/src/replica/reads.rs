@@ -1,6 +1,8 @@
 //! The steps of reads at a replica: it asks Raft for a read index, and has its store answer the
 //! reads that this index allows. It leaves reads that would wait for too long to its leader.
 
+use std::collections::BTreeMap;
+
 use crate::error::Error;
 use crate::mutation::{Mutation, is_on};
 use crate::operation::ReadOp;
@@ -10,7 +12,6 @@ use crate::replica::lag::Lag;
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ExpiringRead, Impatience, ReadForLeader, WaitingRead};
 use crate::replica::{Replica, Turn};
-use crate::sorted::SortedMap;
 use crate::storage_jobs::job::{StorageJob, TicketedRead};
 use crate::types::{LogIndex, RequestId, Ticket};
 
@@ -97,7 +98,7 @@ impl Replica {
         let can_read = self.refuses_reads().is_none();
         let has_advanced = |read: &ExpiringRead| can_read && read.awaited.applied < applied;
         let is_over = |read: &mut ExpiringRead| has_advanced(read) || !has_leader || read.since_ms <= late_ms;
-        let mut by_time: SortedMap<u64, Vec<TicketedRead>> = SortedMap::new();
+        let mut by_time: BTreeMap<u64, Vec<TicketedRead>> = BTreeMap::new();
         for read in self.reads.expiring.extract_if(.., is_over).collect::<Vec<_>>() {
             let clock_ms = match read.impatience {
                 _ if has_advanced(&read) => read.awaited.clock_ms,

@@ -1,7 +1,7 @@
 //! What a replica gets from its shard for the time of one call: the time, the settings, and
 //! everything that the replicas of a shard share.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
@@ -14,7 +14,6 @@ use crate::replica::backlog::Backlog;
 use crate::replica::proposals::Answer;
 use crate::replica::read_index::ReadForLeader;
 use crate::replica::snapshot::pacing::Transfers;
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, NodeId, Tick, Ticket};
 
 pub(crate) struct Turn<'a> {
@@ -29,7 +28,7 @@ pub(crate) struct Turn<'a> {
     /// Whether any link of this node has lately been under heavy load.
     pub are_links_loaded: bool,
     /// The format of the link to each peer.
-    pub formats: &'a SortedMap<NodeId, u16>,
+    pub formats: &'a BTreeMap<NodeId, u16>,
     pub log: &'a mut LogWriter,
     pub out: &'a mut Vec<Output>,
     pub answers: &'a mut Vec<Answer>,

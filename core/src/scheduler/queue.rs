@@ -6,7 +6,7 @@
 //!
 //! A write is dropped after its deadline. Its sender may have read the key to learn the outcome.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -15,7 +15,6 @@ use crate::error::Error;
 use crate::name::BucketName;
 use crate::operation::{BatchOp, Command, Owner, WriteId};
 use crate::scheduler::cost::Cost;
-use crate::sorted::SortedMap;
 use crate::types::RequestId;
 
 /// The memory that a waiting write takes besides its encoded bytes.
@@ -26,7 +25,7 @@ pub(crate) struct Queue {
     turns: VecDeque<BucketName>,
     /// Whether the first bucket has sent an expensive or bulky write in its turn.
     is_turn_used: bool,
-    by_bucket: SortedMap<BucketName, OfBucket>,
+    by_bucket: BTreeMap<BucketName, OfBucket>,
     /// The memory of the writes that are not large, and of those that are. One large write must not displace all others.
     pub bytes: [usize; 2],
     bulky_writes: usize,
@@ -36,7 +35,7 @@ pub(crate) struct Queue {
 struct OfBucket {
     writes: VecDeque<Queued>,
     /// For each write that has an id, the later requests with that id.
-    repeats: SortedMap<Identity, VecDeque<RequestId>>,
+    repeats: BTreeMap<Identity, VecDeque<RequestId>>,
 }
 
 /// The parts of a [`WriteId`] that all attempts of one write share.

@@ -3,13 +3,12 @@
 //! They run as they have arrived, with two exceptions: some may overtake a long job, and after a slow job, the
 //! groups that have lately taken the least time go first. The jobs of one group always keep their order.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 use crate::copies::ChunkStart;
 use crate::machine::entry::{is_long, is_piece};
 use crate::mutation::ExtraMutation;
-use crate::sorted::{IndirectSort, SortedMap};
 use crate::storage_jobs::Preparation;
 use crate::storage_jobs::job::StorageJob;
 use crate::types::{GroupId, Ticket};
@@ -47,7 +46,7 @@ pub struct StorageSchedule {
     blocked: usize,
     blocked_groups: BTreeSet<GroupId>,
     /// The time that the slow jobs of each group have taken lately, and the end of the last one.
-    taken_ms: SortedMap<GroupId, (u64, u64)>,
+    taken_ms: BTreeMap<GroupId, (u64, u64)>,
     /// The group of the last job, and the time of its jobs in a row that has not counted against it yet.
     in_a_row_ms: (Option<GroupId>, u64),
 }
@@ -135,7 +134,7 @@ impl StorageSchedule {
             highest = highest.max(rank);
             ranked.push((rank, request));
         }
-        ranked.indirect_sort_by_key(|(rank, _)| *rank);
+        ranked.sort_by_key(|(rank, _)| *rank);
         self.waiting.extend(ranked.into_iter().map(|(_, request)| request));
     }
 }

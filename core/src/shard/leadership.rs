@@ -3,6 +3,8 @@
 //!
 //! [`disk_space`](crate::shard::disk_space) does the same while disk space is low.
 
+use std::collections::BTreeSet;
+
 use crate::disk_space::DiskSpaceLevel;
 use crate::error::Error;
 use crate::leader_balance::{self, BALANCE_EVERY_MS, LeadershipOffer, LedGroup, SlowDisk};
@@ -11,7 +13,6 @@ use crate::output::Output;
 use crate::raft::LeaderRank;
 use crate::replica::Replica;
 use crate::shard::Shard;
-use crate::sorted::SortedSet;
 use crate::types::{GroupId, NodeId, Tick};
 use crate::wire::envelope::{Body, Envelope};
 
@@ -131,7 +132,7 @@ impl Shard {
             .get_mut(&group)
             .ok_or_else(|| Error::NotReady(format!("group {group} is not on shard {shard}")))?;
         let leader = replica.raft.leader().ok_or(Error::NoLeader)?;
-        for member in SortedSet::from([leader, to]) {
+        for member in BTreeSet::from([leader, to]) {
             if member == self.config.node {
                 replica.choose_leader(to, now.mono_ms);
             } else if replica.raft.has_peer(member) || member == leader {

@@ -24,7 +24,6 @@ use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
 use crate::shard::Shard;
 use crate::shard::replicas::Replicas;
-use crate::sorted::{IndirectSort, SortedMap};
 use crate::storage_jobs::job::StorageJob;
 use crate::types::{GroupId, LogIndex, Tick};
 
@@ -41,9 +40,9 @@ pub(super) struct Retention {
     /// The earliest time of the next try.
     next_try_ms: u64,
     /// The store has synced everything up to these entries.
-    durable: SortedMap<GroupId, LogIndex>,
+    durable: BTreeMap<GroupId, LogIndex>,
     /// The backup has everything up to these entries.
-    pub(super) shipped: SortedMap<GroupId, LogIndex>,
+    pub(super) shipped: BTreeMap<GroupId, LogIndex>,
 }
 
 #[derive(Clone, Copy, Default)]
@@ -78,11 +77,11 @@ impl Shard {
 impl Retention {
     pub(super) fn new(limits: &LogLimits) -> Retention {
         let budget = Budget::of_one(usize::try_from(limits.catch_up_bytes_max).unwrap_or(usize::MAX));
-        Retention { budget, step: Step::Idle, next_try_ms: 0, durable: SortedMap::new(), shipped: SortedMap::new() }
+        Retention { budget, step: Step::Idle, next_try_ms: 0, durable: BTreeMap::new(), shipped: BTreeMap::new() }
     }
 
     /// Notes that the store has synced everything up to these entries.
-    pub(super) fn persisted(&mut self, applied: SortedMap<GroupId, LogIndex>) {
+    pub(super) fn persisted(&mut self, applied: BTreeMap<GroupId, LogIndex>) {
         (self.step, self.durable) = (Step::Persisted, applied);
     }
 
@@ -103,7 +102,7 @@ impl Retention {
         now_ms: u64,
         limits: &LogLimits,
         log: &LogWriter,
-        replicas: &SortedMap<GroupId, Replica>,
+        replicas: &BTreeMap<GroupId, Replica>,
         out: &mut Vec<Output>,
     ) -> Option<Vec<Plan>> {
         if log.live_segments() <= limits.segments_kept {
@@ -155,11 +154,11 @@ fn is_covered(plans: &[Plan]) -> bool {
 /// neither another member nor the backup needs them. The entries for these are limited by
 /// the budget. Members come first, and then groups that need to keep the fewest bytes.
 fn without_entries_for_others(
-    durable: &SortedMap<GroupId, LogIndex>,
-    shipped: &SortedMap<GroupId, LogIndex>,
+    durable: &BTreeMap<GroupId, LogIndex>,
+    shipped: &BTreeMap<GroupId, LogIndex>,
     budget: &Budget,
-    replicas: &SortedMap<GroupId, Replica>,
-) -> SortedMap<GroupId, LogIndex> {
+    replicas: &BTreeMap<GroupId, Replica>,
+) -> BTreeMap<GroupId, LogIndex> {
     let for_members = |_: &GroupId, replica: &Replica| replica.held_for_others();
     let for_backup = |group: &GroupId, replica: &Replica| match (*shipped.get(group)?, replica.raft.truncated().0) {
         (LogIndex(0), truncated) => Some(truncated),
@@ -175,7 +174,7 @@ fn without_entries_for_others(
             Some((replica.raft.bytes_between(from, free), *group, from))
         };
         let mut held: Vec<_> = free.iter().filter_map(held).collect();
-        held.indirect_sort();
+        held.sort();
         for (bytes, group, from) in held {
             let Some(left) = left_bytes.checked_sub(bytes) else { break };
             left_bytes = left;
@@ -187,7 +186,7 @@ fn without_entries_for_others(
 }
 
 /// The size of the entries that only the log has on disk.
-fn needed_bytes(durable: &SortedMap<GroupId, LogIndex>, replicas: &SortedMap<GroupId, Replica>) -> u64 {
+fn needed_bytes(durable: &BTreeMap<GroupId, LogIndex>, replicas: &BTreeMap<GroupId, Replica>) -> u64 {
     let durable = |group| durable.get(group).copied().unwrap_or_default();
     replicas.iter().map(|(group, replica)| replica.raft.bytes_behind(durable(group))).sum()
 }
@@ -199,7 +198,7 @@ fn segments_for(needed_bytes: u64, limits: &LogLimits) -> usize {
 }
 
 /// Returns the range of each replica's entries.
-fn spans(durable: &SortedMap<GroupId, LogIndex>, replicas: &SortedMap<GroupId, Replica>) -> BTreeMap<GroupId, Span> {
+fn spans(durable: &BTreeMap<GroupId, LogIndex>, replicas: &BTreeMap<GroupId, Replica>) -> BTreeMap<GroupId, Span> {
     let span = |(&group, replica): (&GroupId, &Replica)| {
         let durable = durable.get(&group).copied().unwrap_or_default();
         let (truncated, last) = (replica.raft.truncated().0, replica.raft.last_index());

@@ -48,7 +48,7 @@ pub(crate) mod turn;
 mod unfinished_work;
 mod watches;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -73,7 +73,6 @@ use crate::shard::log_retention::Retention;
 use crate::shard::replicas::Replicas;
 use crate::shard::requests::{Pending, Requests, Stage};
 use crate::shard::system_leader::SystemLeader;
-use crate::sorted::SortedMap;
 use crate::system::Members;
 use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 
@@ -94,7 +93,7 @@ pub struct Shard {
 
     requests: Requests,
     requests_refused: u64,
-    queues: SortedMap<GroupId, Queue>,
+    queues: BTreeMap<GroupId, Queue>,
     retries: retries::Retries,
     execution: execution::Execution,
     /// Writes are refused: see [`crate::operation::Operation::PauseWrites`].
@@ -105,7 +104,7 @@ pub struct Shard {
     /// The peers that this node has a link to.
     peers_up: BTreeSet<NodeId>,
     /// The format of the link to each of them.
-    formats: SortedMap<NodeId, u16>,
+    formats: BTreeMap<NodeId, u16>,
     members: Option<Arc<Members>>,
     /// See [`Shard::require_member_changes`].
     required_member_changes: Option<u64>,

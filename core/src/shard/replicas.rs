@@ -1,22 +1,21 @@
 //! The replicas of a shard, and which of them may have work. A turn visits only these, so that idle groups
 //! cost the others nothing. Each tick visits all.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use crate::replica::{Replica, Turn};
-use crate::sorted::SortedMap;
 use crate::types::GroupId;
 
 /// Whoever can change a replica makes it active.
 pub(super) struct Replicas {
-    by_group: SortedMap<GroupId, Replica>,
+    by_group: BTreeMap<GroupId, Replica>,
     active: BTreeSet<GroupId>,
     are_all_active: bool,
 }
 
 impl Deref for Replicas {
-    type Target = SortedMap<GroupId, Replica>;
+    type Target = BTreeMap<GroupId, Replica>;
 
     fn deref(&self) -> &Self::Target {
         &self.by_group
@@ -24,7 +23,7 @@ impl Deref for Replicas {
 }
 
 impl Replicas {
-    pub(super) fn new(by_group: SortedMap<GroupId, Replica>) -> Replicas {
+    pub(super) fn new(by_group: BTreeMap<GroupId, Replica>) -> Replicas {
         Replicas { by_group, active: BTreeSet::new(), are_all_active: true }
     }
 

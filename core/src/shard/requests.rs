@@ -1,9 +1,9 @@
 //! The unanswered requests of a shard. Each gets one answer, at its deadline at the latest.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::operation::{Command, ReadOp};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{GroupId, NodeId, RequestId, Version};
 
 /// An unanswered request.
@@ -79,14 +79,14 @@ impl Stage {
 #[derive(Default)]
 pub(super) struct Requests {
     /// They are boxed, because the map moves its values whenever the oldest one is removed.
-    pending: SortedMap<RequestId, Box<Pending>>,
+    pending: BTreeMap<RequestId, Box<Pending>>,
     /// The requests in `Stage::Watching`, each with its first deadline. They are apart from the others, so that a tick
     /// need not visit them.
-    watches: SortedMap<RequestId, (u64, Box<Pending>)>,
+    watches: BTreeMap<RequestId, (u64, Box<Pending>)>,
     /// The same, in the order of these deadlines.
-    watch_deadlines: SortedSet<(u64, RequestId)>,
+    watch_deadlines: BTreeSet<(u64, RequestId)>,
     /// The requests that were sent to peers, by the number of the message.
-    forwards: SortedMap<u64, RequestId>,
+    forwards: BTreeMap<u64, RequestId>,
     /// The requests in `Stage::Leader`, and maybe some that no longer are.
     leaderless: Vec<RequestId>,
     /// The requests that a leader has refused. They wait until the next tick.

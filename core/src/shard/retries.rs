@@ -8,6 +8,7 @@
 //! A small write of a session skips this, because a look into the store costs as much as its place in an entry. So does
 //! a write that is newer than all large ones that this leader has accepted of its session, which therefore keeps its order.
 
+use std::collections::BTreeMap;
 use std::mem;
 
 use crate::error::Error;
@@ -17,7 +18,6 @@ use crate::scheduler::cost::Cost;
 use crate::scheduler::queue::Identity;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, LogIndex, RequestId};
 
 /// The most sessions whose latest write is remembered. The retry of a forgotten one goes through the log.
@@ -27,9 +27,9 @@ const SESSIONS_MAX: usize = 4_096;
 #[derive(Default)]
 pub(super) struct Retries {
     /// The accepted writes that are not applied yet.
-    attempts: SortedMap<(GroupId, Identity), Attempt>,
+    attempts: BTreeMap<(GroupId, Identity), Attempt>,
     /// For each session, the highest sequence number among those writes, applied or not.
-    latest: SortedMap<(GroupId, u64), u64>,
+    latest: BTreeMap<(GroupId, u64), u64>,
 }
 
 struct Attempt {

@@ -2,7 +2,6 @@
 
 use crate::output::Output;
 use crate::shard::Shard;
-use crate::sorted::IndirectSort;
 use crate::types::Tick;
 
 impl Shard {
@@ -15,7 +14,7 @@ impl Shard {
             is_scrubbing |= replica.is_scrubbing();
         });
         let mut groups: Vec<_> = self.replicas.iter().map(|(&group, replica)| (replica.scrub_rank(), group)).collect();
-        groups.indirect_sort();
+        groups.sort();
         for (_, group) in groups {
             self.with_replica(now, group, out, |replica, turn| {
                 is_scrubbing = is_scrubbing || replica.scrub_next_part(turn);

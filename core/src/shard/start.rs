@@ -25,7 +25,6 @@ use crate::shard::log_retention::Retention;
 use crate::shard::replicas::Replicas;
 use crate::shard::requests::Requests;
 use crate::shard::system_leader::SystemLeader;
-use crate::sorted::SortedMap;
 use crate::storage_jobs::{AppliedClock, SnapshotMeta, Staged, StorageWorker};
 use crate::store::{Store, StoreError};
 use crate::system::Members;
@@ -136,7 +135,7 @@ impl Shard {
     /// requests of this start from earlier ones.
     pub fn recover(config: Config, seed: u64, now: Tick, mut found: Recovered) -> Result<Shard, RecoverError> {
         let mut log = LogWriter::new(config.log_config(), found.epoch, config.shard.0);
-        let mut replicas = SortedMap::new();
+        let mut replicas = BTreeMap::new();
         for group in all_groups(config.groups).filter(|&group| shard_of(group, config.shards) == config.shard) {
             let on_disk = GroupOnDisk {
                 log: found.logs.remove(&group),
@@ -163,11 +162,11 @@ impl Shard {
             low_space_transfer_ms: 0,
             requests: Requests::new(seed),
             requests_refused: 0,
-            queues: SortedMap::new(),
+            queues: BTreeMap::new(),
             writes_paused: false,
             views: (0, 0),
             peers_up: BTreeSet::new(),
-            formats: SortedMap::new(),
+            formats: BTreeMap::new(),
             members: None,
             required_member_changes: Some(0),
             known_members: KnownMembers::new(found.members.clone()),

@@ -1,7 +1,7 @@
 //! The tasks of the system group's leader: it checks changes of the cluster's members, and proposes
 //! some on its own.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::Error;
 use crate::operation::{Command, Write};
@@ -11,7 +11,6 @@ use crate::replica::Replica;
 use crate::replica::proposals::Waiter;
 use crate::scheduler::cost::Cost;
 use crate::shard::Shard;
-use crate::sorted::SortedMap;
 use crate::system::pending_members::{self, PendingMembers};
 use crate::system::{SystemWrite, format_upgrade, preflight, votes};
 use crate::types::{Incarnation, NodeId, Tick};
@@ -27,7 +26,7 @@ pub(super) struct SystemLeader {
     /// The new members that have not started yet.
     pending_members: PendingMembers,
     /// The founders that a new cluster does not wait for, each with the format of its last link.
-    pub(super) absent_founders: SortedMap<NodeId, Option<u16>>,
+    pub(super) absent_founders: BTreeMap<NodeId, Option<u16>>,
     /// When it last proposed to raise the cluster's format.
     raised_ms: Option<u64>,
     /// When it last proposed to give a member a vote, and after how many changes of the members.

@@ -8,12 +8,12 @@
 //! A backup can have a million segments, so this reads samples. The names show where a step can be.
 
 use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::names::{BaseName, Content, ObjectName, SegmentName};
 use super::{Inventory, ObjectError, Objects, Plan, Unreachable, Until, if_readable, segment, wall_time_ms};
 use crate::machine::entry::{Stamp, stamp_of};
 use crate::mutation::ExtraMutation;
-use crate::sorted::{IndirectSort, SortedMap, SortedSet};
 use crate::storage_jobs::stamp_in_first_chunk;
 use crate::types::LogIndex;
 
@@ -164,7 +164,7 @@ impl Inventory {
     /// Reads the stamps at both ends of a timeline, around a time, and around each likely step.
     fn sample(&self, objects: &dyn Objects, id: u64, base: BaseName, time_ms: u64) -> Result<Vec<Sample>, ObjectError> {
         let timeline = &self.timelines[&id];
-        let mut stamps = SortedMap::new();
+        let mut stamps = BTreeMap::new();
         if let Some(name) = self.names_of_base(id, base, &timeline.bases[&base]).next() {
             let stamp = if_readable(objects.get(&name))?.and_then(stamp_in_first_chunk);
             stamps.extend(stamp.map(|stamp| (base.position.index, stamp)));
@@ -173,12 +173,12 @@ impl Inventory {
         let segments: Vec<SegmentName> = timeline.segments.iter().copied().filter(has_stamps).collect();
         let rise_ms = |at: &usize| segments[*at].last.time_ms.wrapping_sub(segments[*at].after.time_ms).cast_signed();
         let mut by_rise: Vec<usize> = (0..segments.len()).collect();
-        by_rise.indirect_sort_by_key(|at| Reverse(rise_ms(at)));
+        by_rise.sort_by_key(|at| Reverse(rise_ms(at)));
         let falls = by_rise.iter().copied().rev().take_while(|at| rise_ms(at) < 0).take(SAMPLED_MAX);
         let has_time = |at: &usize| (segments[*at].after.time_ms..=segments[*at].last.time_ms).contains(&time_ms);
         let crossings = (0..segments.len()).rev().filter(has_time).take(SAMPLED_MAX);
         let likely: Vec<usize> = falls.chain(crossings).chain(segments.len().checked_sub(1)).collect();
-        let mut read = SortedSet::new();
+        let mut read = BTreeSet::new();
         // Most long rises are only pauses, so they matter only once there is a step.
         for wanted in [&likely[..], &by_rise[..by_rise.len().min(SAMPLED_MAX)]] {
             for at in wanted.iter().flat_map(|at| [at.saturating_sub(1), *at]).filter(|at| read.insert(*at)) {
@@ -199,7 +199,7 @@ fn timeline_of(plan: &Plan) -> Option<u64> {
     Some(ObjectName::parse(plan.objects.first()?)?.timeline)
 }
 
-fn with_steps(stamps: &SortedMap<LogIndex, Stamp>) -> impl Iterator<Item = Sample> {
+fn with_steps(stamps: &BTreeMap<LogIndex, Stamp>) -> impl Iterator<Item = Sample> {
     let previous = stamps.values().take(1).chain(stamps.values());
     stamps.iter().zip(previous).map(|((&index, &stamp), previous)| {
         let elapsed_ms = stamp.clock_ms.saturating_sub(previous.clock_ms).cast_signed();

@@ -8,6 +8,7 @@
 //! fork-N/origin                          `Origin`, as `codec` describes; writing it reserves the number
 //! ```
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
@@ -15,7 +16,6 @@ use bytes::Bytes;
 use super::{Destination, Manifest, ObjectError, Objects, if_readable};
 use crate::codec::{Codec, Cursor, codec};
 use crate::mutation::ExtraMutation;
-use crate::sorted::SortedMap;
 use crate::types::Term;
 
 const ORIGIN_NAME: &str = "origin";
@@ -133,7 +133,7 @@ fn numbers(root: &dyn Objects) -> Result<Vec<u32>, ObjectError> {
 #[derive(Clone, Debug, Default)]
 pub struct Forks {
     /// The last manifest of each fork that has objects.
-    pub manifests: SortedMap<u32, Manifest>,
+    pub manifests: BTreeMap<u32, Manifest>,
     /// The highest number that is reserved.
     pub(super) highest: u32,
 }

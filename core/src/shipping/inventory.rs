@@ -1,30 +1,31 @@
 //! The objects that a store has of one group, and how they connect.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::names::{BaseName, Content, ObjectName, SegmentName};
 use super::progress::Tip;
 use super::{GroupFolder, ObjectError, Objects, Position, Reach};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The objects of a group.
 #[derive(Clone, Debug)]
 pub struct Inventory {
     pub(super) folder: GroupFolder,
     /// By the time at which they began.
-    pub(super) timelines: SortedMap<u64, Timeline>,
+    pub(super) timelines: BTreeMap<u64, Timeline>,
     reaches: Vec<Reach>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Timeline {
-    pub bases: SortedMap<BaseName, Parts>,
+    pub bases: BTreeMap<BaseName, Parts>,
     /// In the order of their last entries.
-    pub segments: SortedSet<SegmentName>,
+    pub segments: BTreeSet<SegmentName>,
 }
 
 /// The parts of a base that exist.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Parts {
-    pub numbers: SortedSet<u64>,
+    pub numbers: BTreeSet<u64>,
     pub last: Option<u64>,
 }
 
@@ -49,7 +50,7 @@ impl Timeline {
     /// possible.
     pub(super) fn path(&self, base: Position, is_far_enough: impl Fn(Position) -> bool) -> Vec<SegmentName> {
         let later = SegmentName { last: Position { time_ms: u64::MAX, ..base }, after: base };
-        let mut ending_at: SortedMap<Position, SegmentName> = SortedMap::new();
+        let mut ending_at: BTreeMap<Position, SegmentName> = BTreeMap::new();
         let mut leaf: Option<SegmentName> = None;
         for segment in self.segments.range(later..).filter(|segment| segment.last.index > base.index) {
             if segment.may_continue(base) || ending_at.contains_key(&segment.after) {
@@ -102,7 +103,7 @@ impl Inventory {
     }
 
     pub(super) fn of(names: Vec<String>, folder: GroupFolder, reaches: Vec<Reach>) -> Inventory {
-        let mut timelines: SortedMap<u64, Timeline> = SortedMap::new();
+        let mut timelines: BTreeMap<u64, Timeline> = BTreeMap::new();
         for name in names {
             let Some(name) = ObjectName::parse(&name).filter(|name| name.folder == folder) else { continue };
             let timeline = timelines.entry(name.timeline).or_default();

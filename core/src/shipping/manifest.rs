@@ -13,7 +13,6 @@ use bytes::Bytes;
 use super::{ObjectError, Objects, Origin, Position, Progress, if_readable};
 use crate::codec::{Codec, Cursor, DecodeError, codec};
 use crate::placement::{SYSTEM_GROUP, all_groups};
-use crate::sorted::IndirectSort;
 use crate::system::BackupState;
 use crate::types::{GroupId, Term};
 
@@ -152,6 +151,6 @@ fn sequences(objects: &dyn Objects) -> Result<Vec<u64>, ObjectError> {
         (Manifest::name(sequence) == name).then_some(sequence)
     };
     let mut sequences: Vec<u64> = objects.list(FOLDER, "")?.into_iter().filter_map(parse).collect();
-    sequences.indirect_sort();
+    sequences.sort();
     Ok(sequences)
 }

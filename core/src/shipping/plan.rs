@@ -5,7 +5,6 @@ use super::names::{BaseName, Content, SegmentName};
 use super::{Inventory, Position};
 use crate::codec::codec;
 use crate::mutation::ExtraMutation;
-use crate::sorted::IndirectSort;
 
 /// A plan looks behind so many bases that do not lead to its time. Each look walks through the segments.
 const ABANDONED_BASES_MAX: usize = 8;
@@ -24,7 +23,7 @@ codec! { struct Span { from_ms, until_ms } }
 impl Span {
     /// Sorts periods, and joins those that touch.
     pub fn merge(spans: &mut Vec<Span>) {
-        spans.indirect_sort();
+        spans.sort();
         spans.dedup_by(|next, span| {
             let joins = next.from_ms <= span.until_ms.saturating_add(1);
             if joins {
@@ -119,7 +118,7 @@ impl Inventory {
     fn newest_first(&self) -> Vec<u64> {
         let with_base = self.timelines.iter().filter(|(_, timeline)| timeline.complete_bases().next().is_some());
         let mut ranked: Vec<_> = with_base.map(|(id, timeline)| (timeline.newest().map(|at| at.term), *id)).collect();
-        ranked.indirect_sort();
+        ranked.sort();
         let mut ids: Vec<u64> = ranked.into_iter().rev().map(|(_, id)| id).collect();
         // Terms follow the clock, so they can have fallen with a disk that was rolled back.
         let last = self.last_reach().map(|reach| reach.tip.timeline);
@@ -142,7 +141,7 @@ impl Inventory {
         let parts = self.timelines.iter().filter_map(|(id, timeline)| self.missing_part(*id, timeline));
         let mut missing: Vec<String> = parts.chain(self.stretches().filter_map(|(_, missing)| missing)).collect();
         missing.extend(self.lost_base());
-        missing.indirect_sort();
+        missing.sort();
         missing.dedup();
         missing
     }

@@ -4,14 +4,13 @@
 //! waits to see whether the writer of that manifest still runs. No group ships before its first own manifest.
 //! From then on, it looks before each put whether another writer has taken a number, and the put is conditional.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use super::{
     Destination, ForkCause, Forks, InFork, Leader, Manifest, ObjectError, Objects, Origin, Position, Progress,
     Published, Tail, if_readable,
 };
 use crate::mutation::ExtraMutation;
-use crate::sorted::SortedSet;
 use crate::types::{GroupId, Term};
 
 /// How much later than its interval the manifest of a running writer can be.
@@ -66,7 +65,7 @@ pub struct Publisher {
     attempts: VecDeque<u64>,
     /// The terms of which a late manifest has arrived. A leader confirms its term before each put, so a second
     /// one is from another cluster.
-    late_terms: SortedSet<Term>,
+    late_terms: BTreeSet<Term>,
     /// The highest number that such a manifest can have. It continues one that was saved before this leader's term.
     late_sequence_max: Option<u64>,
     forks: Forks,

@@ -41,17 +41,23 @@ impl Inventory {
             let is_useless = timeline.bases.is_empty() && end_ms <= earliest_ms;
             let has_ended = id != current && (is_replaced || is_useless);
             let first = oldest_needed(id, &timeline);
-            let bases = timeline.bases.remove_if(|base, parts| {
-                has_ended
-                    || first.is_some_and(|first| *base < first)
-                    || (parts.last.is_none() && base.written_ms < abandoned_ms)
-            });
+            let bases = timeline
+                .bases
+                .extract_if(.., |base, parts| {
+                    has_ended
+                        || first.is_some_and(|first| *base < first)
+                        || (parts.last.is_none() && base.written_ms < abandoned_ms)
+                })
+                .collect::<Vec<_>>();
             for (base, parts) in bases {
                 expired.extend(self.names_of_base(id, base, &parts).rev());
             }
             let segments = timeline
                 .segments
-                .remove_if(|segment| has_ended || first.is_some_and(|first| segment.last.index < first.position.index));
+                .extract_if(.., |segment| {
+                    has_ended || first.is_some_and(|first| segment.last.index < first.position.index)
+                })
+                .collect::<Vec<_>>();
             expired.extend(segments.into_iter().map(|segment| self.name(id, Content::Segment(segment))));
             if !has_ended {
                 self.timelines.insert(id, timeline);

@@ -4,12 +4,11 @@
 //! write. So the last two large writes of watched groups stay for a few seconds, in addition. After a large read, they
 //! stay for a minute, because other watchers may wait for their turns. A node that needs the memory ends that earlier.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::budget::Budget;
 use crate::machine::Machine;
 use crate::operation::ReadOp;
-use crate::sorted::SortedMap;
 use crate::types::GroupId;
 
 const BYTES_DEFAULT: usize = 16 << 20;
@@ -107,7 +106,7 @@ impl ChangesBudget {
 
     /// Forgets the oldest changes of the groups that have most of them, if there are too many. The last large writes
     /// do not count for their groups, or they would be the first to go.
-    pub(super) fn shrink(&self, machines: &mut SortedMap<GroupId, Machine>) {
+    pub(super) fn shrink(&self, machines: &mut BTreeMap<GroupId, Machine>) {
         let all = machines.values_mut().flat_map(Machine::all_recent_changes);
         let bytes: usize = all.map(|recent| recent.bytes()).sum();
         let counted_bytes = bytes.saturating_sub(self.extra_bytes());

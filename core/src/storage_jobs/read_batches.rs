@@ -8,6 +8,7 @@
 //! pool or to the leader, and reports damage.
 
 use std::cell::OnceCell;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -20,7 +21,6 @@ use crate::executor::{Interpreter, Task, query};
 use crate::knobs::Knob;
 use crate::mutation::ExtraMutation;
 use crate::operation::{ReadMode, ReadOp, Reply};
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, LogIndex};
 
 /// A batch with fewer keys costs more than it saves.
@@ -34,7 +34,7 @@ const QUERY_BYTES_MAX: usize = 256 << 10;
 
 /// The batches that the reads of one shard can join. `B` is the caller's handle of a batch.
 pub struct ReadBatches<B> {
-    groups: SortedMap<GroupId, OfGroup<B>>,
+    groups: BTreeMap<GroupId, OfGroup<B>>,
 }
 
 struct OfGroup<B> {
@@ -78,7 +78,7 @@ pub struct ReadPoint {
 
 impl<B> Default for ReadBatches<B> {
     fn default() -> ReadBatches<B> {
-        ReadBatches { groups: SortedMap::new() }
+        ReadBatches { groups: BTreeMap::new() }
     }
 }
 

@@ -2,7 +2,7 @@
 //! limited, and so is the memory that these views keep. Idle ones are closed. The scan of a bucket with
 //! history only keeps its position.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -14,7 +14,6 @@ use crate::machine::keys::group_range;
 use crate::machine::{ElementScan, Export, Failure, PastScan, Scan, ScanEnd};
 use crate::name::BucketName;
 use crate::operation::{Page, Reply};
-use crate::sorted::SortedMap;
 use crate::storage_jobs::StateView;
 use crate::store::Pinned;
 use crate::types::{GroupId, ViewId};
@@ -120,9 +119,9 @@ struct OpenScan {
 
 /// All scans in progress of a shard.
 pub(super) struct Scans {
-    open: SortedMap<ViewId, OpenScan>,
+    open: BTreeMap<ViewId, OpenScan>,
     /// The scans without a view. They end only to make room.
-    of_histories: SortedMap<ViewId, OpenScan>,
+    of_histories: BTreeMap<ViewId, OpenScan>,
     /// The views that were closed before their last page, oldest first, each with the last key that
     /// was returned.
     closed: VecDeque<(ViewId, Bytes)>,
@@ -140,8 +139,8 @@ impl Scans {
     pub(super) fn new(epoch: u32) -> Scans {
         let last_id = u64::from(epoch) << 32 & !ViewId::OF_HISTORY;
         Scans {
-            open: SortedMap::new(),
-            of_histories: SortedMap::new(),
+            open: BTreeMap::new(),
+            of_histories: BTreeMap::new(),
             closed: VecDeque::new(),
             unused_views: Vec::new(),
             last_id,
@@ -240,7 +239,7 @@ impl Scans {
         self.unused_views.extend(ended.and_then(|open| open.cursor.view().cloned()));
     }
 
-    fn table(&mut self, id: ViewId) -> &mut SortedMap<ViewId, OpenScan> {
+    fn table(&mut self, id: ViewId) -> &mut BTreeMap<ViewId, OpenScan> {
         if id.is_of_history() { &mut self.of_histories } else { &mut self.open }
     }
 
@@ -269,7 +268,7 @@ impl Scans {
     }
 
     fn close(&mut self, which: impl Fn(ViewId, &OpenScan) -> bool) {
-        for (id, open) in self.open.remove_if(|id, open| which(*id, open)) {
+        for (id, open) in self.open.extract_if(.., |id, open| which(*id, open)).collect::<Vec<_>>() {
             if self.closed.len() >= CLOSED_MAX {
                 self.closed.pop_front();
             }

@@ -11,7 +11,7 @@
 //! configuration length u32 | configuration, as the sender gave it with each chunk | meta, as its record has it
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
@@ -31,7 +31,6 @@ use crate::machine::{
 };
 use crate::name::BucketName;
 use crate::placement::SYSTEM_GROUP;
-use crate::sorted::SortedSet;
 use crate::storage_jobs::chunk::Chunk;
 use crate::storage_jobs::{Origin, SnapshotMeta, Staged};
 use crate::store::{Read, StoreError, WriteSet};
@@ -53,9 +52,9 @@ pub(super) struct Staging {
     last_key: Bytes,
     buckets: BTreeMap<BucketName, Bucket>,
     /// The data versions of the buckets, and the ids of the histories, that were received so far.
-    data_versions: SortedSet<Version>,
+    data_versions: BTreeSet<Version>,
     /// The sessions received so far.
-    sessions: SortedSet<u64>,
+    sessions: BTreeSet<u64>,
 }
 
 /// The reason why a chunk is refused. The chunks before it are not affected.
@@ -84,8 +83,8 @@ impl Staging {
             complete: false,
             last_key: Bytes::new(),
             buckets: BTreeMap::new(),
-            data_versions: SortedSet::new(),
-            sessions: SortedSet::new(),
+            data_versions: BTreeSet::new(),
+            sessions: BTreeSet::new(),
         };
         if default_exists {
             staging.data_versions.insert(Bucket::default().created_version);
@@ -168,8 +167,8 @@ impl Staging {
             complete,
             last_key,
             buckets: BTreeMap::new(),
-            data_versions: SortedSet::new(),
-            sessions: SortedSet::new(),
+            data_versions: BTreeSet::new(),
+            sessions: BTreeSet::new(),
         };
         Ok((staging, Staged { origin: Origin { from, transfer, meta: snapshot }, next_chunk, complete }))
     }
@@ -326,7 +325,7 @@ impl Staging {
 struct Records {
     last_key: Bytes,
     sessions: Vec<u64>,
-    data_versions: SortedSet<Version>,
+    data_versions: BTreeSet<Version>,
     buckets: Vec<(BucketName, Bucket)>,
     writes: WriteSet,
 }

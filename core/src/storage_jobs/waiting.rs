@@ -3,24 +3,25 @@
 //! Only the changes in its range end the wait of a read. So a thousand watchers of different keys
 //! cost a write no more than one.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::Bytes;
 use rb_interval_map::{Interval, IntervalMap};
 
 use crate::machine::{RecentChange, Watch};
 use crate::name::{BucketName, KeyRange};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::types::{GroupId, Ticket};
 
 /// The waiting reads of a shard.
 #[derive(Default)]
 pub(super) struct Watches {
-    waiting: SortedMap<Ticket, (GroupId, Watch)>,
-    ranges: SortedMap<GroupId, SortedMap<BucketName, Ranges>>,
-    by_watcher: SortedMap<(GroupId, u64), Ticket>,
+    waiting: BTreeMap<Ticket, (GroupId, Watch)>,
+    ranges: BTreeMap<GroupId, BTreeMap<BucketName, Ranges>>,
+    by_watcher: BTreeMap<(GroupId, u64), Ticket>,
 }
 
 /// The ranges of a bucket that reads wait for.
-type Ranges = IntervalMap<Position, SortedSet<Ticket>>;
+type Ranges = IntervalMap<Position, BTreeSet<Ticket>>;
 
 /// A position between keys.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +51,7 @@ impl Watches {
     pub(super) fn insert(&mut self, ticket: Ticket, group: GroupId, read: Watch) {
         if let Some(range) = positions(read.range()) {
             let ranges = self.ranges.entry(group).or_default().entry(read.bucket().clone()).or_default();
-            ranges.entry(range).or_insert(SortedSet::new()).insert(ticket);
+            ranges.entry(range).or_insert(BTreeSet::new()).insert(ticket);
         }
         self.by_watcher.extend(read.watcher().map(|watcher| ((group, watcher), ticket)));
         self.waiting.insert(ticket, (group, read));
@@ -100,11 +101,11 @@ impl Watches {
 
     /// Returns the buckets of a group for whose changes reads wait.
     pub(super) fn buckets(&self, group: GroupId) -> Vec<BucketName> {
-        self.ranges.get(&group).into_iter().flat_map(SortedMap::keys).cloned().collect()
+        self.ranges.get(&group).into_iter().flat_map(BTreeMap::keys).cloned().collect()
     }
 
     /// Returns the reads that wait for changes of a bucket.
-    pub(super) fn of_bucket(&self, group: GroupId, bucket: &BucketName) -> SortedSet<Ticket> {
+    pub(super) fn of_bucket(&self, group: GroupId, bucket: &BucketName) -> BTreeSet<Ticket> {
         let ranges = self.ranges.get(&group).and_then(|buckets| buckets.get(bucket));
         ranges.into_iter().flat_map(Ranges::iter).flat_map(|(_, tickets)| tickets).copied().collect()
     }
@@ -114,8 +115,8 @@ impl Watches {
         &self,
         group: GroupId,
         changes: impl Iterator<Item = &'a RecentChange>,
-    ) -> SortedSet<Ticket> {
-        let mut found = SortedSet::new();
+    ) -> BTreeSet<Ticket> {
+        let mut found = BTreeSet::new();
         let Some(buckets) = self.ranges.get(&group) else { return found };
         for change in changes {
             let Some(ranges) = buckets.get(&change.bucket) else { continue };
@@ -136,7 +137,7 @@ impl Watches {
     }
 
     /// Returns a group's reads of some buckets, also those of an empty range.
-    pub(super) fn all_of(&self, group: GroupId, which: impl Fn(&BucketName) -> bool) -> SortedSet<Ticket> {
+    pub(super) fn all_of(&self, group: GroupId, which: impl Fn(&BucketName) -> bool) -> BTreeSet<Ticket> {
         let found = self.waiting.iter().filter(|(_, (of, read))| *of == group && which(read.bucket()));
         found.map(|(ticket, _)| *ticket).collect()
     }

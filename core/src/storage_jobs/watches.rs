@@ -4,7 +4,7 @@
 //! the first version that it has not seen pass. The worker must not wait for the disk, so a watcher
 //! gets stored changes from a view, with another read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use imbl::ordmap::DiffItem;
@@ -15,7 +15,6 @@ use crate::mutation::{Mutation, is_on};
 use crate::name::BucketName;
 use crate::operation::keyspace::{KeyspaceRead, Outcome};
 use crate::operation::{ReadOp, Reply};
-use crate::sorted::SortedSet;
 use crate::storage_jobs::waiting::Watches;
 use crate::system::Members;
 use crate::types::{Ticket, Version};
@@ -132,10 +131,10 @@ impl Watches {
         answers
     }
 
-    fn concerned(&self, machine: &Machine, before: &Before) -> SortedSet<Ticket> {
+    fn concerned(&self, machine: &Machine, before: &Before) -> BTreeSet<Ticket> {
         let (group, recent) = (machine.group(), machine.recent_changes());
         if !self.has(group) {
-            return SortedSet::new();
+            return BTreeSet::new();
         }
         let mut tickets = match recent.has_forgotten_since(before.version) {
             true => self.all_of(group, |name| !machine.histories().contains_key(name)),
@@ -199,7 +198,7 @@ mod tests {
                     _ => after.entry(name(number)).or_default().keep_ms = keep_ms,
                 }
             }
-            let names: SortedSet<_> = steps.iter().map(|(number, _)| name(*number)).collect();
+            let names: BTreeSet<_> = steps.iter().map(|(number, _)| name(*number)).collect();
             let expected: Vec<_> = names.into_iter().filter(|name| before.get(name) != after.get(name)).collect();
             prop_assert_eq!(changed(&before, &after), expected);
         }

@@ -7,6 +7,7 @@
 //! - All entries that [`StorageDone::Persisted`] reports were written before the persist began.
 //! - A failure of the store is final: every job after [`StorageDone::Failed`] fails, too.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -17,7 +18,6 @@ use crate::machine::{BucketBounds, Machine, MemoryBounds, TypedReplies as Replie
 use crate::mutation::{Mutation, is_on};
 use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
-use crate::sorted::SortedMap;
 use crate::storage_jobs::changes_budget::ChangesBudget;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
 use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
@@ -37,7 +37,7 @@ const COUNTED_BYTES_PER_JOB: usize = 256 << 10;
 /// The storage side of a shard.
 pub struct StorageWorker<S: Store> {
     pub(super) store: S,
-    pub(super) machines: SortedMap<GroupId, Machine>,
+    pub(super) machines: BTreeMap<GroupId, Machine>,
     pub(super) watches: Watches,
     pub(super) changes_budget: ChangesBudget,
     /// The group of the long job in progress. `machines` lacks it.
@@ -47,12 +47,12 @@ pub struct StorageWorker<S: Store> {
     pub(super) reader: Reader,
     pub(super) epoch: u32,
     /// The snapshots that are being sent.
-    pub(super) snapshots: SortedMap<Ticket, Arc<Mutex<SnapshotReader<S::View>>>>,
+    pub(super) snapshots: BTreeMap<Ticket, Arc<Mutex<SnapshotReader<S::View>>>>,
     /// The snapshots that are being received.
-    pub(super) staging: SortedMap<GroupId, Staging>,
-    pub(super) divergent_searches: SortedMap<GroupId, DivergentDataSearch>,
+    pub(super) staging: BTreeMap<GroupId, Staging>,
+    pub(super) divergent_searches: BTreeMap<GroupId, DivergentDataSearch>,
     /// The bounds of buckets that were reported last.
-    pub(super) bounds: SortedMap<GroupId, Arc<BucketBounds>>,
+    pub(super) bounds: BTreeMap<GroupId, Arc<BucketBounds>>,
     /// The applied indexes at the beginning of the persist in progress.
     pub(super) persisting: Option<Vec<(GroupId, LogIndex)>>,
     /// A job has failed or panicked, so a machine may be ahead of the store. A later batch would
@@ -73,10 +73,10 @@ impl<S: Store> StorageWorker<S> {
             memory: MemoryBounds::default(),
             reader: Reader::new(epoch),
             epoch,
-            snapshots: SortedMap::new(),
-            staging: SortedMap::new(),
-            divergent_searches: SortedMap::new(),
-            bounds: SortedMap::new(),
+            snapshots: BTreeMap::new(),
+            staging: BTreeMap::new(),
+            divergent_searches: BTreeMap::new(),
+            bounds: BTreeMap::new(),
             persisting: None,
             is_broken: false,
         }
@@ -410,10 +410,7 @@ impl<S: Store> StorageWorker<S> {
 
 /// Returns the buckets of a group that have a bound, if one of them has changed since they were
 /// last reported.
-fn changed_bounds(
-    machine: &Machine,
-    reported: &mut SortedMap<GroupId, Arc<BucketBounds>>,
-) -> Option<Arc<BucketBounds>> {
+fn changed_bounds(machine: &Machine, reported: &mut BTreeMap<GroupId, Arc<BucketBounds>>) -> Option<Arc<BucketBounds>> {
     let bounds = machine.bucket_bounds();
     let before = reported.entry(machine.group()).or_default();
     (**before != bounds).then(|| {

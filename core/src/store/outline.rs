@@ -5,7 +5,6 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 
 use super::{Read, StoreError};
-use crate::sorted::IndirectSort;
 
 /// The length of a value and its first bytes, which an engine keeps near the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +89,7 @@ pub struct Pinned {
 impl Pinned {
     /// Returns an upper bound of the memory that views of one store keep together.
     pub(crate) fn total_bytes(mut views: Vec<Pinned>) -> usize {
-        views.indirect_sort_by_key(|view| view.churn_bytes);
+        views.sort_by_key(|view| view.churn_bytes);
         let mut churn_before = None;
         let mut total = 0;
         for Pinned { bytes, churn_bytes } in views {

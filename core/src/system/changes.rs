@@ -181,7 +181,7 @@ impl Members {
         };
         // The only survivor may be a read replica.
         (member.expected, member.leaving, member.vote) = (false, None, Vote::Has);
-        let lost = self.by_id.remove_if(|other, _| *other != id);
+        let lost = self.by_id.extract_if(.., |other, _| *other != id).collect::<Vec<_>>();
         self.removed.extend(lost.into_iter().filter_map(|(_, member)| member.incarnation));
         self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MEMBERS_MAX));
         self.drop_former_placements();

@@ -1,7 +1,8 @@
 //! Decides when the cluster's format can be raised (see [`crate::wire::format`]).
 
+use std::collections::BTreeMap;
+
 use crate::mutation::{Mutation, is_on};
-use crate::sorted::SortedMap;
 use crate::system::Members;
 use crate::types::NodeId;
 use crate::wire::format::FORMAT_RAISED_FIRST;
@@ -16,8 +17,8 @@ use crate::wire::format::FORMAT_RAISED_FIRST;
 pub(crate) fn next(
     members: &Members,
     own: (NodeId, u16),
-    linked: &SortedMap<NodeId, u16>,
-    absent: &SortedMap<NodeId, Option<u16>>,
+    linked: &BTreeMap<NodeId, u16>,
+    absent: &BTreeMap<NodeId, Option<u16>>,
 ) -> Option<u16> {
     let format = |id: NodeId| if id == own.0 { Some(own.1) } else { linked.get(&id).copied() };
     let has_majority = 2 * members.iter().filter_map(|member| format(member.id)).count() > members.iter().count();
@@ -43,7 +44,7 @@ mod tests {
         let mut members = Members::bootstrap(&[1, 2, 3].map(Founder::numbered));
         let next = |members: &Members, own, linked: &[(u64, u16)]| {
             let linked = linked.iter().map(|&(id, format)| (NodeId(id), format)).collect();
-            next(members, (NodeId(1), own), &linked, &SortedMap::new())
+            next(members, (NodeId(1), own), &linked, &BTreeMap::new())
         };
         assert_eq!(next(&members, 6, &[(2, 6), (3, 6)]), Some(6));
         assert_eq!(next(&members, 8, &[(2, 9), (3, 7)]), Some(7));

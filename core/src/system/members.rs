@@ -2,13 +2,12 @@
 //! they change.
 
 use core::net::SocketAddr;
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 
 use crate::error::Error;
 use crate::limits::{ADDRESS_BYTES_MAX, NODE_NAME_BYTES_MAX};
 use crate::placement::SYSTEM_GROUP;
-use crate::sorted::SortedMap;
 use crate::system::fencing::Fencing;
 use crate::system::regions::Regions;
 use crate::system::{BackupSetting, BackupState, Identities};
@@ -70,7 +69,7 @@ pub struct Member {
 pub struct Members {
     pub(super) changes: u64,
     pub(super) next_id: u64,
-    pub(super) by_id: SortedMap<NodeId, Member>,
+    pub(super) by_id: BTreeMap<NodeId, Member>,
     /// The incarnations of the members that were removed last, oldest first. A delayed request to
     /// join must not give one of them another place.
     pub(super) removed: VecDeque<Incarnation>,
@@ -112,7 +111,7 @@ impl Members {
             leaving: None,
             vote: Vote::Has,
         };
-        let by_id: SortedMap<_, _> = founders.iter().map(|founder| (founder.id, member(founder))).collect();
+        let by_id: BTreeMap<_, _> = founders.iter().map(|founder| (founder.id, member(founder))).collect();
         let next_id = by_id.last_key_value().map_or(1, |(last, _)| last.0 + 1);
         Members { changes: 0, next_id, by_id, ..Members::default() }
     }

@@ -6,13 +6,12 @@
 //! has a link to it and adds it to the group's configuration. This survives every restart, so a
 //! member that has arrived is never removed here.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::error::Error;
 use crate::limits::JOINS_PENDING_MAX;
 use crate::mutation::{Mutation, is_on};
 use crate::raft::Configuration;
-use crate::sorted::SortedMap;
 use crate::system::{Member, Members};
 use crate::types::{Incarnation, NodeId};
 
@@ -47,7 +46,7 @@ impl View<'_> {
 #[derive(Debug, Default)]
 pub(crate) struct PendingMembers {
     /// Since when this leader has been waiting for each member.
-    since_ms: SortedMap<NodeId, u64>,
+    since_ms: BTreeMap<NodeId, u64>,
     /// Names whose join was accepted but is not applied yet, and how long to wait for that.
     accepted: Vec<(String, u64)>,
 }

@@ -5,7 +5,7 @@
 //! count u16 | count x hash u64 of certificates | count u16 | count x hash u64 of tokens, oldest first
 //! ```
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::BufMut;
@@ -13,7 +13,6 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::{Codec, Cursor, DecodeError};
 use crate::error::Error;
-use crate::sorted::SortedSet;
 use crate::system::{Identities, Identity};
 
 /// The maximum number of names that certificates have or had. None of them is ever forgotten.
@@ -24,7 +23,7 @@ const TOKENS_MAX: usize = 4_096;
 /// The hashes of the names.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct RevokedNames {
-    certificates: SortedSet<u64>,
+    certificates: BTreeSet<u64>,
     tokens: VecDeque<u64>,
 }
 
@@ -67,7 +66,7 @@ impl RevokedNames {
     /// Adds the names of another cluster. Fails if the names of certificates do not fit.
     pub(super) fn merge(&mut self, other: &RevokedNames) -> Result<(), Error> {
         self.certificates.extend(other.certificates.iter().copied());
-        let known: SortedSet<u64> = self.tokens.iter().copied().collect();
+        let known: BTreeSet<u64> = self.tokens.iter().copied().collect();
         self.tokens.extend(other.tokens.iter().filter(|hash| !known.contains(hash)));
         self.tokens.drain(..self.tokens.len().saturating_sub(TOKENS_MAX));
         if self.certificates.len() > CERTIFICATES_MAX {

@@ -3,7 +3,7 @@
 //!
 //! Control messages belong to no flow and never wait here.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64;
@@ -14,7 +14,6 @@ use super::fragments::{self, Lane};
 use crate::executor::message::Content;
 use crate::machine::Portions;
 use crate::name::BucketName;
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, LogIndex, Term};
 
 /// The number of flows among which the requests for all buckets are divided.
@@ -146,7 +145,7 @@ struct Queue {
 
 #[derive(Debug, Default)]
 pub(super) struct Flows {
-    queues: SortedMap<Flow, Queue>,
+    queues: BTreeMap<Flow, Queue>,
     turns: VecDeque<Flow>,
     /// For each lane, the flow whose first message is partly sent in it.
     lanes: [Option<Flow>; Lane::COUNT],

@@ -5,22 +5,15 @@
 
 use std::io::{ErrorKind, Read, Write as _};
 use std::net::TcpStream;
-use std::rc::Rc;
+use std::pin::Pin;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use drey_core::Error;
-use drey_core::executor::Task;
-use drey_core::operation::{BucketInfo, Operation, Reply, Write};
-use drey_core::system::Members;
-use drey_node::metrics::{ExecutorMetrics, Measured};
-use drey_node::{
-    AccessRules, Config, ConnectionHandler, Invitation, InvitedMember, Node, NodeHandle, NodeStatus, Readiness,
-    block_on,
-};
+use drey_core::operation::{Operation, Reply, Write};
+use drey_node::{ClientId, Config, ConnectionHandler, Node, ShardHandle, block_on};
 use drey_server::listen;
-use drey_service::{Backend, Budgets, Caller, Settings, Shards};
+use drey_service::{Backend, Budgets, Caller, Interceptor, Settings};
 
 /// How long a node may take to start, or to answer an input.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -29,12 +22,17 @@ static NODE: LazyLock<Node> = LazyLock::new(|| {
     let budgets = Budgets::new(&Settings::default());
     start(Arc::new(move |handle, stream, _| {
         let caller = Caller::of(&stream);
-        Box::pin(listen::serve_client(Alone(Shards::new(handle)), Arc::clone(&budgets), caller, stream))
+        Box::pin(listen::serve_client(
+            Backend::new(handle).with_interceptor(Alone),
+            Arc::clone(&budgets),
+            caller,
+            stream,
+        ))
     }))
 });
 
 /// Starts a node, and waits for its leaders.
-pub fn start(serve: ConnectionHandler) -> Node {
+pub(crate) fn start(serve: ConnectionHandler) -> Node {
     let config = Config {
         shards: Some(1),
         groups: Some(2),
@@ -52,12 +50,12 @@ pub fn start(serve: ConnectionHandler) -> Node {
 }
 
 /// Sends the bytes from a client that then closes its sending side. Returns all replies.
-pub fn exchange(bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn exchange(bytes: &[u8]) -> Vec<u8> {
     exchange_with(&NODE, bytes)
 }
 
 /// The same with any node.
-pub fn exchange_with(node: &Node, bytes: &[u8]) -> Vec<u8> {
+pub(crate) fn exchange_with(node: &Node, bytes: &[u8]) -> Vec<u8> {
     let address = node.address().expect("it listens");
     let mut client = TcpStream::connect(address).expect("the node accepts connections");
     client.set_read_timeout(Some(PATIENCE)).expect("it is not zero");
@@ -77,21 +75,21 @@ pub fn exchange_with(node: &Node, bytes: &[u8]) -> Vec<u8> {
 }
 
 /// The input as a source of choices.
-pub struct Choices<'a>(pub &'a [u8]);
+pub(crate) struct Choices<'a>(pub &'a [u8]);
 
 impl<'a> Choices<'a> {
     /// Returns the next byte, or 0 at the end.
-    pub fn byte(&mut self) -> u8 {
+    pub(crate) fn byte(&mut self) -> u8 {
         self.0.split_off_first().copied().unwrap_or_default()
     }
 
     /// Returns one of these items.
-    pub fn one_of<'b, T>(&mut self, things: &'b [T]) -> &'b T {
+    pub(crate) fn one_of<'b, T>(&mut self, things: &'b [T]) -> &'b T {
         &things[usize::from(self.byte()) % things.len()]
     }
 
     /// Returns a string: one of these words, or bytes of the input.
-    pub fn string(&mut self, words: &[&'a str]) -> &'a [u8] {
+    pub(crate) fn string(&mut self, words: &[&'a str]) -> &'a [u8] {
         match usize::from(self.byte()) {
             length @ ..64 => self.0.split_off(..length.min(self.0.len())).unwrap_or_default(),
             other => words[other % words.len()].as_bytes(),
@@ -99,75 +97,27 @@ impl<'a> Choices<'a> {
     }
 }
 
-/// The shards of a node that never connects to other nodes, whatever a client requests.
-#[derive(Clone)]
-struct Alone(Shards);
+/// Keeps a node from connecting to other nodes and from writing files, whatever a client requests.
+struct Alone;
 
-impl Backend for Alone {
-    fn node(&self) -> Result<&NodeHandle, Error> {
-        // Refuses the calls that would write archives to files.
+impl Interceptor for Alone {
+    fn check_administration(&self) -> Result<(), Error> {
         Err(Error::NoLeader)
     }
 
-    fn execute(&self, task: Task, timeout_ms: u64) -> impl Future<Output = Result<Bytes, Error>> {
-        self.0.execute(task, timeout_ms)
-    }
-
-    fn groups(&self) -> u32 {
-        self.0.groups()
-    }
-
-    fn member_changes(&self) -> u64 {
-        self.0.member_changes()
-    }
-
-    fn access(&self) -> Rc<AccessRules> {
-        self.0.access()
-    }
-
-    fn access_with(&self, members: Arc<Members>) -> AccessRules {
-        self.0.access_with(members)
-    }
-
-    fn metrics(&self) -> &Arc<ExecutorMetrics> {
-        self.0.metrics()
-    }
-
-    fn measured(&self) -> Measured {
-        self.0.measured()
-    }
-
-    fn largest_buckets(&self, status: &NodeStatus) -> impl Future<Output = Vec<BucketInfo>> {
-        self.0.largest_buckets(status)
-    }
-
-    fn readiness(&self) -> Readiness {
-        self.0.readiness()
-    }
-
-    async fn request(
-        &self,
-        client: drey_node::ClientId,
+    fn request<'a>(
+        &'a self,
+        node: &'a ShardHandle,
+        client: ClientId,
         operation: Operation,
         timeout_ms: u64,
-    ) -> Result<Reply, Error> {
+    ) -> Pin<Box<dyn Future<Output = Result<Reply, Error>> + 'a>> {
         match &operation {
-            // Refuses changes of the system group: after the first token, all later inputs would be
-            // refused.
-            Operation::Write(command) if matches!(command.write, Write::System(_)) => Err(Error::NoLeader),
-            _ => self.0.request(client, operation, timeout_ms).await,
+            // After the first token, all later inputs would be refused.
+            Operation::Write(command) if matches!(command.write, Write::System(_)) => {
+                Box::pin(std::future::ready(Err(Error::NoLeader)))
+            }
+            _ => Box::pin(node.request(client, operation, timeout_ms)),
         }
-    }
-
-    fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>> {
-        self.0.status()
-    }
-
-    async fn invite(&self, _: Invitation, _: u64) -> Result<InvitedMember, Error> {
-        Err(Error::NoLeader)
-    }
-
-    async fn accept_invitation(&self, _: Invitation) -> Result<(), Error> {
-        Err(Error::NoLeader)
     }
 }

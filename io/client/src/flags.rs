@@ -30,6 +30,10 @@ impl Bucket {
     ) -> Result<ScanFlagsResponse, Error> {
         let request = ScanFlagsRequest { bucket: self.name().to_owned(), start, end, at_version };
         let page = self.client.call(Kind::Read, Some(self.name()), request).await?;
-        if page.at_version == at_version { Ok(page) } else { Err(crate::history::too_old()) }
+        // A node of 0.1.5 ignores the version.
+        if page.at_version == at_version {
+            return Ok(page);
+        }
+        Err(Error::new(crate::Code::Unimplemented, "the node cannot read the flags of a version before it is upgraded"))
     }
 }

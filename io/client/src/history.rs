@@ -8,7 +8,7 @@ use crate::proto::{
     KeyHistoryRequest, KeyHistoryResponse, Moment, ReadMode, SetHistoryRequest, moment::At,
 };
 use crate::sessions::has_request_id;
-use crate::{Bucket, Code, Error};
+use crate::{Bucket, Error};
 use bytes::Bytes;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -36,11 +36,6 @@ impl Moment {
     }
 }
 
-/// Returns the error for a node that has ignored a field about history.
-pub(crate) fn too_old() -> Error {
-    Error::new(Code::Unimplemented, "the node is too old for buckets with history")
-}
-
 impl Bucket {
     /// Returns the entry that a key had at a version.
     ///
@@ -64,7 +59,6 @@ impl Bucket {
         let request =
             GetManyRequest { bucket: self.name().to_owned(), keys, read: read.into(), at_version: Some(version) };
         let response = self.get_many_with(request).await?;
-        response.at_version.ok_or_else(too_old)?;
         Ok(response.entries.into_iter().map(|found| found.entry).collect())
     }
 

@@ -5,15 +5,14 @@
 //! so a check holds for one connection only.
 
 use crate::causes::SILENT;
-use crate::proto::{StatusRequest, StatusResponse};
-use crate::transport::{self, Stubs};
+use crate::proto::StatusResponse;
+use crate::transport::{self};
 use crate::{CLUSTER_SERVICE_PREFIX, Code, Error};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 use tokio::sync::SetOnce;
 use tonic::codegen::http::uri::PathAndQuery;
-use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::Channel;
 use tonic::{Request, Status};
 
@@ -36,14 +35,12 @@ impl StatusResponse {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ExpectedCluster {
     id: String,
-    /// Whether the cluster has members of a version that tells its id only for a token.
-    has_older_members: bool,
 }
 
 impl ExpectedCluster {
     /// Returns the cluster of the node that sent this status.
     pub(crate) fn of(status: &StatusResponse) -> ExpectedCluster {
-        ExpectedCluster { id: status.cluster_id().to_owned(), has_older_members: status.unique_id.is_none() }
+        ExpectedCluster { id: status.cluster_id().to_owned() }
     }
 
     /// Returns whether this cluster has another unique id than that of the status. Only such an id
@@ -67,7 +64,7 @@ pub(crate) struct Check {
 }
 
 impl Check {
-    /// Checks the connection of these stubs in the background.
+    /// Checks a connection in the background.
     pub(crate) fn begin(self: Arc<Self>, probe: Probe) {
         tokio::spawn(async move {
             let result = tokio::time::timeout(CHECK_TIMEOUT, probe.run()).await;
@@ -103,9 +100,7 @@ fn silent(address: &str) -> Error {
 pub(crate) struct Probe {
     pub(crate) address: String,
     pub(crate) channel: Channel,
-    pub(crate) stubs: Stubs,
     pub(crate) expected: Arc<ExpectedCluster>,
-    pub(crate) token: Option<AsciiMetadataValue>,
 }
 
 /// The messages of `grpc.health.v1.Health/Check`.
@@ -125,13 +120,7 @@ const SERVING: i32 = 1;
 
 impl Probe {
     async fn run(&self) -> Result<(), Error> {
-        let is_same = match self.ask_health().await {
-            Err(status) if matches!(status.code(), tonic::Code::NotFound | tonic::Code::Unimplemented) => {
-                self.ask_older_node().await
-            }
-            answer => answer,
-        };
-        let why = match is_same {
+        let why = match self.ask_health().await {
             Ok(true) => return Ok(()),
             Ok(false) => format!("{} does not belong to cluster {}", self.address, self.expected.id),
             Err(status) => transport::classify(&status, &self.address).1.message,
@@ -147,21 +136,5 @@ impl Probe {
         let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
         let response = grpc.unary::<_, HealthResponse, _>(request, path, tonic_prost::ProstCodec::default()).await?;
         Ok(response.get_ref().status == SERVING)
-    }
-
-    /// Asks for the status. The node gets the token only if it demands one, and if the expected
-    /// cluster is known to have such nodes.
-    async fn ask_older_node(&self) -> Result<bool, Status> {
-        let mut cluster = self.stubs.cluster.clone();
-        let token = self.token.clone().filter(|_| self.expected.has_older_members);
-        let status = match (cluster.status(StatusRequest::default()).await, token) {
-            (Err(status), Some(token)) if status.code() == tonic::Code::Unauthenticated => {
-                let mut request = Request::new(StatusRequest::default());
-                request.metadata_mut().insert("authorization", token);
-                cluster.status(request).await
-            }
-            (status, _) => status,
-        };
-        Ok(status?.get_ref().cluster_id() == self.expected.id)
     }
 }

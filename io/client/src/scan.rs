@@ -6,7 +6,6 @@
 //! version: a bucket with history keeps that, and any other has it until its next write.
 
 use crate::bucket::kind_of;
-use crate::history::too_old;
 use crate::proto::{Entry, KeyRange, ScanChunk, ScanRequest};
 use crate::{Bucket, Client, Code, Error, Scan, transport};
 use bytes::Bytes;
@@ -70,10 +69,6 @@ impl ScanStream {
         self.untouched = None;
         loop {
             match self.next_in_view().await {
-                Ok(Some(chunk)) if self.remaining.glob.is_some() && chunk.count.is_none() => {
-                    return Err(Error::new(Code::Unimplemented, "the node is too old to search for a pattern"));
-                }
-                Ok(Some(chunk)) if self.remaining.at_version.is_some() && !chunk.resumable => return Err(too_old()),
                 Ok(chunk) => {
                     if let Some(chunk) = &chunk {
                         self.advance(chunk);

@@ -12,7 +12,6 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::client::Grpc;
-use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{ConnectError, Status, TimeoutExpired};
 
@@ -55,13 +54,12 @@ impl Stubs {
         address: &str,
         connector: &Connector,
         expected: Arc<ExpectedCluster>,
-        token: Option<AsciiMetadataValue>,
     ) -> Result<Stubs, Error> {
         let check = Arc::<Check>::default();
         let refusal = LastRefusal::default();
         let channel = connector.connect_lazy(&endpoint(address)?, Some(Arc::clone(&check)), refusal.clone());
         let stubs = Stubs::of(channel.clone(), Some(Arc::clone(&check)), refusal);
-        check.begin(Probe { address: address.to_owned(), channel, stubs: stubs.clone(), expected, token });
+        check.begin(Probe { address: address.to_owned(), channel, expected });
         Ok(stubs)
     }
 

@@ -7,7 +7,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::operation::{GroupStatus, LimitStatus, ShardStatus};
-use drey_core::sorted::IndirectSort;
 use drey_core::system::{Member, Vote};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::outbox::OUTBOX_BYTES_MAX;
@@ -125,7 +124,7 @@ impl Shared {
     /// make calls that can block.
     pub(crate) fn status(&self, shards: Vec<ShardStatus>) -> NodeStatus {
         let mut reachable: Vec<NodeId> = shards.iter().flat_map(|shard| shard.reachable.iter().copied()).collect();
-        reachable.indirect_sort();
+        reachable.sort();
         reachable.dedup();
         let node = NodeId(self.identity.node);
         let members = self.roster.members();
@@ -164,7 +163,7 @@ impl Shared {
             .into_iter()
             .flat_map(|shard| shard.groups.into_iter().map(move |group| (shard.shard, group)))
             .collect();
-        groups.indirect_sort_by_key(|(_, status)| status.group);
+        groups.sort_by_key(|(_, status)| status.group);
         NodeStatus {
             node,
             name: self.identity.name.clone(),

@@ -2,7 +2,7 @@
 //!
 //! It replays one group after the other in a scratch store, so it needs the disk space of the largest group.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::thread;
@@ -13,7 +13,6 @@ use drey_core::archive::{self, Writer, is_unfinished};
 use drey_core::name::BucketName;
 use drey_core::placement::{SYSTEM_GROUP, all_groups, group_of};
 use drey_core::shipping::{ClockStep, Located, ObjectError, Progress, Unreachable, Until};
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::Identities;
 use drey_core::{GroupId, Version};
 
@@ -80,7 +79,7 @@ struct Restore<'a> {
 /// The versions in a later state of a group.
 struct Versions {
     of_group: Version,
-    of_buckets: SortedMap<BucketName, Version>,
+    of_buckets: BTreeMap<BucketName, Version>,
 }
 
 pub(crate) fn refused(why: String) -> ObjectError {
@@ -245,7 +244,7 @@ impl Restore<'_> {
         Ok(later)
     }
 
-    fn buckets_of(&self, group: GroupId, replayed: Option<&Replayed>) -> Result<SortedSet<BucketName>, ObjectError> {
+    fn buckets_of(&self, group: GroupId, replayed: Option<&Replayed>) -> Result<BTreeSet<BucketName>, ObjectError> {
         let found = || replayed.iter().flat_map(|replayed| replayed.replay.machine().buckets().keys());
         if self.request.buckets.is_empty() {
             return Ok(found().filter(|name| !is_unfinished(name)).cloned().collect());

@@ -12,7 +12,6 @@ use drey_core::printable::printable;
 use drey_core::shipping::{
     Forks, GroupFolder, InFork, Inventory, Manifest, ObjectError, Objects, Span, fork_of_folder,
 };
-use drey_core::sorted::IndirectSort;
 
 use crate::downloads::Downloads;
 use crate::envelope::Envelopes;
@@ -73,7 +72,7 @@ impl Source {
         }
         let mut clusters = place.open()?.children("")?;
         clusters.retain(|name| is_cluster_id(name));
-        clusters.indirect_sort_by_key(|name| Some(name.as_str()) != choice.cluster);
+        clusters.sort_by_key(|name| Some(name.as_str()) != choice.cluster);
         let mut found = Vec::new();
         for cluster in clusters.iter().take(CLUSTERS_MAX) {
             found.extend(Source::open(&place.join(cluster), keys)?);
@@ -90,7 +89,7 @@ impl Source {
             return found.pop().map(|source| source.choose_fork(choice)).transpose();
         }
         let written_ms = |source: &Source| source.forks.manifests.values().map(|it| it.written_ms).max().unwrap_or(0);
-        found.indirect_sort_by_key(written_ms);
+        found.sort_by_key(written_ms);
         let line = |source: &Source| format!("{} (last written {})", source.place, format_time(written_ms(source)));
         let lines: Vec<_> = found.iter().map(line).collect();
         Err(ObjectError::Failed(format!("several clusters back up there, so name one: {}", lines.join(", "))))

@@ -5,11 +5,16 @@ use std::process::ExitCode;
 use drey_client::Code;
 use drey_client::logic::RetryPolicy;
 
+use crate::access::admit;
 use crate::access::credentials::Login;
+use crate::access::tokens::TokenCommand;
+use crate::buckets::update;
+use crate::cluster::promote;
 use crate::contexts::connection_options;
+use crate::history::HistoryCommand;
 use crate::output::Output;
 use crate::resp::Connection;
-use crate::{ClientCommand, CommonArgs, Failure, LiveCommand, config, live};
+use crate::{ClientCommand, ClusterCommand, CommonArgs, Failure, LiveCommand, config, live};
 
 /// How often a command tries all addresses before it fails. A restarting node is worth a short
 /// wait, a wrong address is not worth the whole timeout.
@@ -70,12 +75,24 @@ pub(crate) fn suggest_access(code: Code) -> Option<&'static str> {
 /// Runs a command that talks to a cluster.
 pub fn run(common: &CommonArgs, command: ClientCommand) -> ExitCode {
     let makes_many_calls = command.makes_many_calls();
+    let may_end_at_closed_pipe = command.may_end_at_closed_pipe();
     let outcome = match command {
         ClientCommand::Live(LiveCommand::Top) => {
             block_on(async { live::top(connect(common, makes_many_calls)?.0).await })
         }
         command => run_with(common, makes_many_calls, async |context| command.run(context).await),
     };
+    match outcome {
+        Err(failure) if !may_end_at_closed_pipe => {
+            failure.report();
+            failure.exit.into()
+        }
+        outcome => exit_code(outcome),
+    }
+}
+
+/// Reports the failure of a command, and returns its exit code.
+pub(crate) fn exit_code(outcome: Result<ExitCode, Failure>) -> ExitCode {
     outcome.unwrap_or_else(|failure| {
         // `drey scan | head` closes the pipe, which is not an error.
         if failure.is_closed_pipe() {
@@ -87,7 +104,7 @@ pub fn run(common: &CommonArgs, command: ClientCommand) -> ExitCode {
 }
 
 /// Runs a function with a connection to the cluster.
-pub(crate) fn run_with<T>(
+fn run_with<T>(
     common: &CommonArgs,
     makes_many_calls: bool,
     command: impl AsyncFnOnce(&mut Context) -> Result<T, Failure>,
@@ -130,11 +147,45 @@ impl ClientCommand {
             ClientCommand::Buckets(command) => command.run(context).await,
             ClientCommand::Backup(command) => command.run(context).await,
             ClientCommand::Snapshot(args) => args.run(context).await,
-            ClientCommand::Cluster(command) => command.run(context).await,
+            ClientCommand::Cluster(command) => return command.run(context).await.map(ExitCode::from),
             ClientCommand::Live(command) => command.run(context).await,
+            ClientCommand::Load(command) => command.run(context).await,
+            ClientCommand::History(command) => command.run(context).await,
+            ClientCommand::Compare(command) => Box::pin(command.run(context)).await,
+            ClientCommand::Update(args) => update::run(context, args).await,
+            ClientCommand::Role(command) => command.run(context).await,
+            ClientCommand::Issuer(command) => command.run(context).await,
+            ClientCommand::Tenant(command) => command.run(context).await,
+            ClientCommand::Admit(args) => admit::run(context, args).await,
+            ClientCommand::Promote(args) => promote::run(context, args).await,
             ClientCommand::ReloadConfig => config::command::reload(context).await,
         }
         .map(|()| ExitCode::SUCCESS)
+    }
+
+    /// Returns whether a reader that closes the pipe loses only output. Other commands print a preview before their
+    /// work, a verdict, or a secret that nobody can read later.
+    fn may_end_at_closed_pipe(&self) -> bool {
+        match self {
+            ClientCommand::History(command) => !matches!(command, HistoryCommand::Revert(_) | HistoryCommand::Copy(_)),
+            ClientCommand::Cluster(ClusterCommand::Cluster(args)) => !args.has_verdict(),
+            ClientCommand::Cluster(ClusterCommand::Token(command)) => !matches!(command, TokenCommand::Change(_)),
+            ClientCommand::Keys(_)
+            | ClientCommand::Buckets(_)
+            | ClientCommand::Backup(_)
+            | ClientCommand::Snapshot(_)
+            | ClientCommand::Cluster(_)
+            | ClientCommand::Live(_)
+            | ClientCommand::Load(_)
+            | ClientCommand::ReloadConfig => true,
+            ClientCommand::Compare(_)
+            | ClientCommand::Update(_)
+            | ClientCommand::Role(_)
+            | ClientCommand::Issuer(_)
+            | ClientCommand::Tenant(_)
+            | ClientCommand::Admit(_)
+            | ClientCommand::Promote(_) => false,
+        }
     }
 
     /// Returns whether the command makes many calls.
@@ -143,7 +194,16 @@ impl ClientCommand {
             ClientCommand::Keys(command) => command.makes_many_calls(),
             ClientCommand::Buckets(command) => command.makes_many_calls(),
             ClientCommand::Live(command) => command.makes_many_calls(),
+            ClientCommand::History(command) => command.makes_many_calls(),
+            ClientCommand::Compare(_) => true,
             ClientCommand::Backup(_)
+            | ClientCommand::Load(_)
+            | ClientCommand::Update(_)
+            | ClientCommand::Role(_)
+            | ClientCommand::Issuer(_)
+            | ClientCommand::Tenant(_)
+            | ClientCommand::Admit(_)
+            | ClientCommand::Promote(_)
             | ClientCommand::Snapshot(_)
             | ClientCommand::Cluster(_)
             | ClientCommand::ReloadConfig => false,

@@ -1,11 +1,12 @@
 //! The version of this program, as `drey --version` and `drey version` show it.
 
+use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use clap::Command;
 use drey_core::wire::format::FORMAT;
 use serde::Serialize;
 
+use crate::context::exit_code;
 use crate::output::Output;
 use crate::{CommonArgs, Failure};
 
@@ -39,14 +40,13 @@ impl Build {
     }
 }
 
-/// Adds the command `version`, and gives the option `--version` the same text.
-pub(crate) fn add_to(drey: Command) -> Command {
-    let command = Command::new("version").about("Print the version of this program, its commit and its data format");
-    drey.version(Build::own().describe()).subcommand(command)
+/// Returns the text of the option `--version`.
+pub(crate) fn text() -> String {
+    Build::own().describe()
 }
 
 /// Runs `drey version`.
-pub(crate) fn print(common: &CommonArgs) -> Result<(), Failure> {
+fn print(common: &CommonArgs) -> Result<(), Failure> {
     let mut output = Output::stdout(common.output);
     if output.is_json() {
         output.json(&Build::own())?;
@@ -66,4 +66,9 @@ mod tests {
         assert_eq!(build.describe(), "0.1.7 (commit 0123abcd, data format 21)");
         assert_eq!(Build { commit: None, ..build }.describe(), "0.1.7 (data format 21)");
     }
+}
+
+/// Runs `drey version`.
+pub fn version(common: &CommonArgs) -> ExitCode {
+    exit_code(print(common).map(|()| ExitCode::SUCCESS))
 }

@@ -1,7 +1,6 @@
 //! `/v1/status` and `/v1/agent/self`. The servers are the voters of the bucket's group.
 
 use drey_core::NodeId;
-use drey_service::Backend;
 use drey_service::keyspace::consul::datacenter;
 use serde_json::json;
 

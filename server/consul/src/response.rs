@@ -12,7 +12,7 @@ use drey_core::operation::{KeyValue, ReadMode};
 use drey_core::placement::group_of;
 use drey_node::node::instruments::contact;
 use drey_node::node::readiness::Contact;
-use drey_service::{Backend, large_json};
+use drey_service::large_json;
 use http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde::{Serialize, Serializer};
@@ -145,10 +145,7 @@ impl Request<'_> {
     /// Returns how current this node's replica of the bucket is.
     fn contact(&self) -> Contact {
         let backend = self.call().backend();
-        match backend.node() {
-            Ok(node) => contact(node, group_of(self.keyspace.0.name, node.groups())),
-            Err(_) => Contact { is_served: backend.readiness().buckets, staleness_ms: Some(0) },
-        }
+        contact(backend.node(), group_of(self.keyspace.0.name, backend.groups()))
     }
 
     /// Adds the headers of a read.

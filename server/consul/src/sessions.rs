@@ -4,7 +4,6 @@ use drey_core::limits::LEASE_MS_MAX;
 use drey_core::operation::keyspace::locks::{Action, Behavior, LOCK_DELAY_MS_MAX, LockSession, Locking};
 use drey_core::operation::{ReadMode, TransactionOp};
 use drey_core::system::Permission;
-use drey_service::Backend;
 use http::StatusCode;
 use serde::de::{Error, IgnoredAny};
 use serde::{Deserialize, Serialize, Serializer};

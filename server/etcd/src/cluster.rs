@@ -14,8 +14,8 @@ use drey_etcd_api::{
 use drey_node::{NodeStatus, runtime};
 use drey_service::keyspace::Keyspace;
 use drey_service::rpc::{Code, TIMEOUT_DEFAULT_MS};
+use drey_service::status;
 use drey_service::status::probes::{NO_SPACE, lacks_space, means_no_space};
-use drey_service::{Backend, status};
 use prost::Message;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 

@@ -12,7 +12,7 @@ use drey_service::keyspace::{Keyspace, own_name};
 use drey_service::live::records::Commands;
 use drey_service::metrics::rpc_counts::RpcCount;
 use drey_service::rpc::{self, Code, Format, Head, Messages};
-use drey_service::{Backend, Call, Outgoing, TIMEOUT_DEFAULT_MS};
+use drey_service::{Call, Outgoing, TIMEOUT_DEFAULT_MS};
 use futures_lite::{StreamExt, stream};
 
 use crate::errors::{Failure, NO_LEADER, Served};
@@ -67,7 +67,8 @@ fn begin(call: &Call, head: &Head) -> Served<BucketName> {
 /// Returns the header of a response.
 pub(crate) fn header(keyspace: Keyspace, position: keyspace::Header) -> Option<Header> {
     let node = keyspace.call.backend().node();
-    let (cluster_id, member_id) = node.map(|node| (node.cluster_number(), node.node_id().0)).unwrap_or_default();
+    let cluster_id = node.cluster_number();
+    let member_id = node.node_id().0;
     Some(Header { cluster_id, member_id, revision: position.version.0.cast_signed(), raft_term: position.term.0 })
 }
 

@@ -1,7 +1,6 @@
 //! etcd's errors. Clients match their whole texts.
 
 use drey_core::Error;
-use drey_core::error::Reason;
 use drey_core::operation::keyspace::Refusal;
 use drey_service::Call;
 use drey_service::rpc::{Code, Status};
@@ -73,9 +72,7 @@ impl From<Error> for Failure {
             (Some(Refusal::LeaseExists), _) => Known(Code::FailedPrecondition, "lease already exists"),
             (Some(Refusal::TooManyKeys), _) => TOO_LARGE,
             (_, Error::Compacted(_)) => COMPACTED,
-            _ if Reason::of(&error) == Some(Reason::FutureVersion) => {
-                Known(Code::OutOfRange, "mvcc: required revision is a future revision")
-            }
+            (_, Error::FutureVersion(_)) => Known(Code::OutOfRange, "mvcc: required revision is a future revision"),
             (_, Error::QuotaExceeded(_)) => Known(Code::ResourceExhausted, "mvcc: database space exceeded"),
             (_, Error::Overloaded(_)) => Known(Code::ResourceExhausted, "too many requests"),
             (_, Error::NoLeader) => NO_LEADER,
@@ -84,7 +81,7 @@ impl From<Error> for Failure {
                 Known(Code::Unavailable, "request timed out, possibly due to previous leader failure")
             }
             (_, Error::NotReady(_)) => Known(Code::Unavailable, "unhealthy cluster"),
-            _ if Reason::of(&error) == Some(Reason::ReplyLost) => {
+            (_, Error::ReplyLost(_)) => {
                 return Failure::new(Code::DataLoss, format!("drey: {error}"));
             }
             (_, Error::DataLoss(_)) => Known(Code::DataLoss, "corrupt cluster"),

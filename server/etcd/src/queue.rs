@@ -17,7 +17,6 @@ use drey_core::operation::{Comparison, KeyValue, Operand, Relation, Transaction,
 use drey_core::wire::format::FORMAT_WITH_BOUNDS;
 use drey_core::{Error, Version};
 use drey_node::runtime;
-use drey_service::Backend;
 use drey_service::budgets::Held;
 use drey_service::call::decoding::hold_instead_of_request;
 use drey_service::keyspace::watch::restart_watcher;

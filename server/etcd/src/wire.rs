@@ -4,8 +4,8 @@ use std::any::TypeId;
 
 use bytes::{BufMut, Bytes};
 use drey_core::Error;
+use drey_core::codec::protobuf::Fields;
 use drey_core::limits::{BATCH_OPS_MAX, TRANSACTION_DEPTH_MAX};
-use drey_core::protobuf_fields::contents;
 use drey_etcd_api::{PutRequest, TxnRequest};
 use drey_service::budgets::etcd_limits::EtcdLimits;
 use drey_service::budgets::reserve::USUAL_BYTES_MAX;
@@ -112,13 +112,13 @@ fn from_protobuf<Q: Request>(message: Decodable) -> Served<Q> {
 
 /// Checks the nesting of a transaction and counts its items, before they take any memory.
 fn is_small_txn(txn: &[u8], depth: usize, items: &mut usize, items_max: usize) -> bool {
-    const BRANCHES: [usize; 2] = [2, 3];
-    const NESTED: usize = 4;
+    const BRANCHES: [u64; 2] = [2, 3];
+    const NESTED: u64 = 4;
     depth <= TRANSACTION_DEPTH_MAX
-        && contents(txn).all(|(list, item)| {
+        && Fields(txn).all(|(list, item)| {
             *items += 1;
-            let mut nested = contents(item).filter(|(field, _)| BRANCHES.contains(&list) && *field == NESTED);
-            *items <= items_max && nested.all(|(_, txn)| is_small_txn(txn, depth + 1, items, items_max))
+            let mut nested = Fields(item.bytes()).filter(|(field, _)| BRANCHES.contains(&list) && *field == NESTED);
+            *items <= items_max && nested.all(|(_, txn)| is_small_txn(txn.bytes(), depth + 1, items, items_max))
         })
 }
 

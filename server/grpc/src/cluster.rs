@@ -7,9 +7,9 @@ use drey_client::proto::{
 };
 use drey_core::system::Members;
 use drey_core::{Error, GroupId, Incarnation, NodeId};
-use drey_node::{Invitation, NodeHandle};
+use drey_node::Invitation;
 use drey_service::members::{MemberRef, NewMember};
-use drey_service::{Backend, Call, Change};
+use drey_service::{Call, Change};
 
 /// The data format of nodes that do not report one: that of the last version before the field.
 const FORMAT_UNREPORTED: u16 = 5;
@@ -18,21 +18,21 @@ const FORMAT_UNREPORTED: u16 = 5;
 pub(crate) async fn join(call: &Call, request: JoinRequest) -> Result<JoinResponse, Error> {
     let JoinRequest { name, address, cluster, incarnation, non_voting, format } = request;
     // Nodes know their cluster by its founding id.
-    let node = call.backend().node().ok();
-    let founding_id = node.map(NodeHandle::founding_id);
-    let cluster = Some(cluster).filter(|cluster| !cluster.is_empty() && Some(cluster) != founding_id.as_ref());
+    let node = call.backend().node();
+    let founding_id = node.founding_id();
+    let cluster = Some(cluster).filter(|cluster| !cluster.is_empty() && *cluster != founding_id);
     let incarnation = (incarnation != 0).then_some(Incarnation(incarnation));
     let format = if format == 0 { FORMAT_UNREPORTED } else { u16::try_from(format).unwrap_or(u16::MAX) };
     let new = NewMember { name, address, cluster, incarnation, non_voting, format };
     let joined = call.administration().await?.join(new).await?;
     // The new member learns the unique id when it connects. It repeats the request.
-    if incarnation.is_some() && node.is_some_and(|node| node.cluster_id().is_none()) {
+    if incarnation.is_some() && node.cluster_id().is_none() {
         return Err(Error::NotReady("the founders have not agreed on the id of the cluster yet".to_owned()));
     }
-    let keys = node.map(NodeHandle::member_keys).unwrap_or_default();
+    let keys = node.member_keys();
     Ok(JoinResponse {
         id: joined.id.0,
-        cluster: founding_id.unwrap_or(joined.cluster),
+        cluster: founding_id,
         members: members(&joined.members),
         groups: joined.groups,
         epoch: joined.epoch,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use drey_client::CLUSTER_SERVICE_PREFIX;
 use drey_core::printable::printable;
 use drey_node::runtime;
-use drey_service::{AnyBackend, Backend, Call, Outgoing};
+use drey_service::{Backend, Call, Outgoing};
 use futures_lite::{StreamExt, stream};
 
 use crate::body::Messages;
@@ -61,16 +61,16 @@ pub(crate) async fn watch(call: &Call, request: HealthCheckRequest) -> Result<Me
 }
 
 /// Returns the status of a service. The empty name means the whole node.
-fn status(backend: &AnyBackend, service: &str) -> ServingStatus {
+fn status(backend: &Backend, service: &str) -> ServingStatus {
     let ready = backend.readiness();
     let serves = match service {
         "" => ready.is_ready(),
         "drey.v1.Kv" | "drey.v1.Buckets" => ready.buckets && !ready.is_catching_up,
         "drey.v1.Cluster" => ready.cluster,
         "liveness" | "grpc.health.v1.Health" => true,
-        _ => match (service.strip_prefix(CLUSTER_SERVICE_PREFIX), backend.node()) {
-            (Some(id), Ok(node)) => node.cluster_id().as_deref() == Some(id),
-            _ => return ServingStatus::ServiceUnknown,
+        _ => match service.strip_prefix(CLUSTER_SERVICE_PREFIX) {
+            Some(id) => backend.node().cluster_id().as_deref() == Some(id),
+            None => return ServingStatus::ServiceUnknown,
         },
     };
     if serves { ServingStatus::Serving } else { ServingStatus::NotServing }

@@ -5,14 +5,13 @@ use drey_client::proto::import_request::{Key as ImportedKey, Lease as ImportedLe
 use drey_client::proto::{
     BatchRequest, BatchResponse, ImportRequest, ImportResponse, ReplicateRequest, ReplicateResponse, RequestId,
 };
+use drey_core::codec::protobuf::Fields;
 use drey_core::collection::parts::Parts;
-use drey_core::error::Reason;
 use drey_core::limits::ENTRY_BYTES_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::keyspace::{ImportStep, ImportedChange, Lease};
 use drey_core::operation::replication::{ReplicationStep, Token, staged_name};
 use drey_core::operation::{Command, Entry, KeyValue, ReadMode, Write};
-use drey_core::protobuf_fields::{contents, fields};
 use drey_core::{Error, Version};
 use drey_node::calls::requests::{BatchReply, FromReply};
 use drey_node::runtime;
@@ -50,7 +49,7 @@ pub(crate) async fn import(call: &Call, request: ImportRequest) -> Result<Import
 
 async fn describe(keyspace: Keyspace<'_>, first_lease: u64) -> Result<ImportResponse, Error> {
     let described = match keyspace.describe(ReadMode::Linearizable, TIMEOUT_DEFAULT_MS).await {
-        Err(error) if Reason::of(&error) == Some(Reason::NoHistory) => return Ok(ImportResponse::default()),
+        Err(error) if matches!(error.plain(), Error::NoHistory(_)) => return Ok(ImportResponse::default()),
         described => described?,
     };
     let Some(import) = described.import else { return Ok(ImportResponse::default()) };
@@ -101,11 +100,11 @@ async fn with_parts<T: Send + 'static>(parts: Vec<Bytes>, finish: fn(Parts) -> R
 }
 
 fn decode_parts(parts: Vec<Bytes>) -> Result<Parts, Error> {
-    const ELEMENTS: usize = 3;
-    let elements = parts.iter().flat_map(|part| contents(part)).filter(|(number, _)| *number == ELEMENTS);
+    const ELEMENTS: u64 = 3;
+    let elements = parts.iter().flat_map(|part| Fields(part)).filter(|(number, _)| *number == ELEMENTS);
     let mut items = 0;
     for (_, element) in elements {
-        items += 1 + fields(element).take(LOADED_ITEMS_MAX - items).count();
+        items += 1 + Fields(element.bytes()).take(LOADED_ITEMS_MAX - items).count();
         if items > LOADED_ITEMS_MAX {
             return Err(Error::invalid(format!("the parts have more than {LOADED_ITEMS_MAX} elements and strings")));
         }

@@ -52,7 +52,7 @@ use drey_client::MEMBERS_METADATA_KEY;
 use drey_node::coalesce::coalesce;
 use drey_node::hyper_io::{HyperExecutor, HyperIo, HyperTimer};
 use drey_service::rpc::{Format, Router};
-use drey_service::{AnyBackend, Backend, BoxedBody, Call, Caller, Client, Protocol, Socket};
+use drey_service::{Backend, BoxedBody, Call, Caller, Client, Protocol, Socket};
 use futures_lite::future::BoxedLocal;
 use http::{HeaderMap, HeaderValue, Request, Response};
 use http_body_util::Either;
@@ -83,8 +83,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(20);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Answers an HTTP/2 request that is not gRPC, from this client and the caller of its connection.
-pub type AnswerOther =
-    fn(AnyBackend, Rc<Client>, &Caller, Router, Request<Incoming>) -> BoxedLocal<Response<BoxedBody>>;
+pub type AnswerOther = fn(Backend, Rc<Client>, &Caller, Router, Request<Incoming>) -> BoxedLocal<Response<BoxedBody>>;
 
 /// Runs the calls of a client, each as a task, in the turns of the client's identity.
 #[derive(Clone)]
@@ -98,7 +97,7 @@ impl<F: Future + 'static> Executor<F> for ClientExecutor {
 
 /// Serves an HTTP/2 connection until either side closes it.
 pub fn serve(
-    backend: AnyBackend,
+    backend: Backend,
     client: Rc<Client>,
     caller: Caller,
     stream: Socket,

@@ -11,8 +11,9 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use drey_core::Error;
+use drey_core::codec::protobuf::Fields;
 use drey_core::limits::{BATCH_OPS_MAX, VALUE_BYTES_MAX};
-use drey_core::{Error, protobuf_fields};
 use drey_node::runtime;
 use drey_service::Client;
 use drey_service::budgets::in_transit::{IncomingRequest, Reserved};
@@ -58,11 +59,7 @@ pub(crate) struct Received {
 
 /// Returns the number of fields of a message, if they can matter. Fails if it has too many.
 pub(crate) fn count_fields(bytes: &[u8]) -> Result<usize, Refusal> {
-    match if bytes.len() > UNCOUNTED_BYTES_MAX {
-        protobuf_fields::fields(bytes).take(FIELDS_MAX + 1).count()
-    } else {
-        0
-    } {
+    match if bytes.len() > UNCOUNTED_BYTES_MAX { Fields(bytes).take(FIELDS_MAX + 1).count() } else { 0 } {
         count @ ..=FIELDS_MAX => Ok(count),
         _ => Err(Refusal::invalid(format!(
             "the request has more than {FIELDS_MAX} operations, keys or other fields; the maximum of a list is \

@@ -18,7 +18,7 @@ use drey_client::proto::{PipelineRequest, PipelineResponse};
 use drey_node::runtime;
 use drey_service::budgets::client::SMALL_REPLY_BYTES_MAX;
 use drey_service::budgets::in_transit::{CallGuard, PipelineGuard};
-use drey_service::{Backend, Call, Outgoing, TIMEOUT_MAX_MS};
+use drey_service::{Call, Outgoing, TIMEOUT_MAX_MS};
 use futures_lite::Stream;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 

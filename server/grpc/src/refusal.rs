@@ -3,6 +3,7 @@
 use drey_client::ERROR_METADATA_KEY;
 use drey_client::proto::pipeline_response::Failure;
 use drey_core::Error;
+use drey_core::operation::keyspace;
 use drey_service::rpc;
 use http::HeaderMap;
 use tonic::metadata::{MetadataMap, MetadataValue};
@@ -79,16 +80,24 @@ impl Refusal {
 impl From<Error> for Refusal {
     fn from(error: Error) -> Refusal {
         let code = match error.plain() {
-            Error::BucketNotFound(_) | Error::NotFound(_) => Code::NotFound,
+            Error::BucketNotFound(_)
+            | Error::NotFound(_)
+            | Error::Keyspace(keyspace::Refusal::KeyNotFound | keyspace::Refusal::LeaseNotFound) => Code::NotFound,
             Error::BucketExists(_) => Code::AlreadyExists,
-            Error::InvalidArgument(_) => Code::InvalidArgument,
-            Error::ConditionFailed | Error::SessionExpired | Error::Refused(_) => Code::FailedPrecondition,
+            Error::InvalidArgument(_) | Error::Keyspace(keyspace::Refusal::TooManyKeys) => Code::InvalidArgument,
+            Error::ConditionFailed
+            | Error::SessionExpired
+            | Error::Refused(_)
+            | Error::FutureVersion(_)
+            | Error::NoHistory(_)
+            | Error::Importing(_)
+            | Error::Keyspace(keyspace::Refusal::LeaseExists) => Code::FailedPrecondition,
             Error::NoLeader | Error::NotReady(_) => Code::Unavailable,
             Error::OutcomeUnknown => Code::Aborted,
             Error::Overloaded(_) | Error::QuotaExceeded(_) => Code::ResourceExhausted,
             Error::DeadlineExceeded => Code::DeadlineExceeded,
             Error::Compacted(_) => Code::OutOfRange,
-            Error::DataLoss(_) => Code::DataLoss,
+            Error::DataLoss(_) | Error::ReplyLost(_) => Code::DataLoss,
             Error::Unauthenticated(_) => Code::Unauthenticated,
             Error::PermissionDenied(_) => Code::PermissionDenied,
             // `plain` never returns `Explained`.

@@ -7,11 +7,10 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::name::BucketName;
-use drey_core::sorted::IndirectSort;
 use drey_node::extension::extend_with;
 use drey_node::extension::questions::Awaited;
 use drey_node::{Extension, NodeHandle};
-use drey_service::{Backend, Call};
+use drey_service::Call;
 use prost::Message;
 
 use crate::commands::cursors;
@@ -113,7 +112,7 @@ pub(crate) async fn ask_for_cursor(call: &Call, bucket: &BucketName, cursor: u64
 /// Like [`ask_all`], for any question.
 pub(crate) async fn ask(call: &Call, question: Question) -> Result<Answer, Error> {
     let mut all = question.answer(&NodeState::of(call.backend()));
-    let Ok(node) = call.backend().node() else { return Ok(all) };
+    let node = call.backend().node();
     let is_message = matches!(question.topic(), Topic::Publish | Topic::ShardPublish);
     let awaited = if is_message { Awaited::Near } else { Awaited::All };
     let answers = node.ask_and_await(awaited, || question.encode_to_vec().into()).await?;
@@ -123,7 +122,7 @@ pub(crate) async fn ask(call: &Call, question: Question) -> Result<Answer, Error
         all.calls.extend(answer.calls);
         all.positions.extend(answer.positions);
     }
-    all.names.indirect_sort();
+    all.names.sort();
     all.names.dedup();
     Ok(all)
 }

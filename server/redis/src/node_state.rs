@@ -1,13 +1,13 @@
 //! What the Redis connections of one node share.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize};
-use std::sync::{Arc, LazyLock, Mutex, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use drey_core::operation::Owner;
 use drey_node::NodeHandle;
 use drey_node::node::program_state::state_of;
+use drey_service::Backend;
 use drey_service::live::records::Records;
-use drey_service::{AnyBackend, Backend};
 
 use crate::access::log::Log;
 use crate::connection::clients::Clients;
@@ -32,10 +32,8 @@ pub(crate) struct NodeState {
 }
 
 impl NodeState {
-    pub(crate) fn of(backend: &AnyBackend) -> Arc<NodeState> {
-        // Nothing tells apart the backends that a program has written itself.
-        static WITHOUT_NODE: LazyLock<Arc<NodeState>> = LazyLock::new(Arc::default);
-        backend.node().map_or_else(|_| Arc::clone(&WITHOUT_NODE), NodeState::of_node)
+    pub(crate) fn of(backend: &Backend) -> Arc<NodeState> {
+        NodeState::of_node(backend.node())
     }
 
     pub(crate) fn of_node(node: &NodeHandle) -> Arc<NodeState> {

@@ -1,10 +1,10 @@
 //! What other threads tell a connection: that it must end, or what to pass on to its client.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use drey_core::sorted::SortedMap;
 use drey_node::mailbox::{Mailbox, Reply, ReplySender, Sender, mailbox, reply};
 
 /// The most notices that wait for a connection.
@@ -12,7 +12,7 @@ const NOTICES_MAX: usize = 4;
 
 /// The connections of a node, by the ids of their clients.
 #[derive(Clone, Default)]
-pub(crate) struct Recipients(Arc<Mutex<SortedMap<u64, Registered>>>);
+pub(crate) struct Recipients(Arc<Mutex<BTreeMap<u64, Registered>>>);
 
 #[derive(Clone, Debug)]
 pub(crate) enum Notice {
@@ -126,7 +126,7 @@ impl Recipients {
         self.all().values_mut().filter_map(|registered| registered.abort.take()?.send(()).ok()).count()
     }
 
-    fn all(&self) -> MutexGuard<'_, SortedMap<u64, Registered>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Registered>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use std::fmt;
 
 use drey_core::Error;
-use drey_core::error::Reason;
 use drey_core::printable::printable;
 
 /// The maximum length of an unknown command in an error message, as in Redis.
@@ -134,7 +133,7 @@ impl From<Error> for Refusal {
             };
         }
         let code = match error.plain() {
-            _ if Reason::of(&error) == Some(Reason::Importing) => READ_ONLY,
+            Error::Importing(_) => READ_ONLY,
             Error::BucketNotFound(_) => "NOBUCKET",
             Error::BucketExists(_) => "BUCKETEXISTS",
             Error::NoLeader | Error::NotReady(_) => NO_LEADER,
@@ -147,7 +146,7 @@ impl From<Error> for Refusal {
             Error::InvalidArgument(_)
             | Error::ConditionFailed
             | Error::SessionExpired
-            | Error::Refused(_)
+            | Error::Refused(_) | Error::FutureVersion(_) | Error::NoHistory(_) | Error::ReplyLost(_) | Error::Keyspace(_)
             | Error::Compacted(_)
             | Error::DataLoss(_)
             | Error::NotFound(_)

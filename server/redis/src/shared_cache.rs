@@ -3,14 +3,13 @@
 //! Each owner finds only its own items. A full cache forgets the oldest item of the owner who has
 //! the most, so that no owner can push out the items of one who has fewer.
 
-use drey_core::sorted::SortedMap;
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
 
 /// Items by the [number](drey_core::operation::Owner::number) of their owner, and by their name.
 #[derive(Debug)]
 pub(crate) struct SharedCache<K, V> {
-    shares: SortedMap<u64, Share<K, V>>,
+    shares: BTreeMap<u64, Share<K, V>>,
     items_max: usize,
     bytes_max: usize,
     items: usize,
@@ -28,7 +27,7 @@ struct Share<K, V> {
 
 impl<K: Clone + Eq + Hash, V> SharedCache<K, V> {
     pub(crate) const fn new(items_max: usize, bytes_max: usize) -> SharedCache<K, V> {
-        SharedCache { shares: SortedMap::new(), items_max, bytes_max, items: 0, bytes: 0 }
+        SharedCache { shares: BTreeMap::new(), items_max, bytes_max, items: 0, bytes: 0 }
     }
 
     pub(crate) fn get(&self, owner: u64, name: &K) -> Option<&V> {

@@ -1,13 +1,13 @@
 //! The blocked clients of this process. Their connections register them, and executors wake them.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use drey_core::sorted::SortedMap;
 use drey_node::mailbox::ReplySender;
 
 /// The blocking commands of this process, by [`Waiter::number`](drey_core::executor::Waiter::number).
-pub(crate) fn registered() -> MutexGuard<'static, SortedMap<u64, Option<ReplySender<()>>>> {
-    static ALL: Mutex<SortedMap<u64, Option<ReplySender<()>>>> = Mutex::new(SortedMap::new());
+pub(crate) fn registered() -> MutexGuard<'static, BTreeMap<u64, Option<ReplySender<()>>>> {
+    static ALL: Mutex<BTreeMap<u64, Option<ReplySender<()>>>> = Mutex::new(BTreeMap::new());
     ALL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

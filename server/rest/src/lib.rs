@@ -10,7 +10,6 @@
 //! - [`mod@answer`] has the replies, and [`events`] those without an end;
 //! - [`dashboard`] is the page for browsers;
 //! - [`rpc`] and [`http_api`] carry the calls of other protocols, and [`hangup`] ends them with their connection;
-//! - [`spelling`] gives the headers of their responses the capitals that their clients expect;
 //! - [`openapi`] describes the calls, from the same table and types;
 //! - [`hosts`] and [`origin`] decide which web pages may call.
 
@@ -32,7 +31,6 @@ mod refusal;
 mod request;
 mod routes;
 mod rpc;
-mod spelling;
 mod values;
 
 use http_body_util::Full;
@@ -44,10 +42,10 @@ use std::time::Duration;
 use drey_node::hyper_io::{HyperIo, HyperTimer};
 use drey_service::http_api::HttpApi;
 use drey_service::rpc::{Format, Route, Router};
-use drey_service::{AnyBackend, BoxedBody, Call, Caller, Client, Protocol, Socket, large_json};
+use drey_service::{Backend, BoxedBody, Call, Caller, Client, Protocol, Socket, large_json};
 use futures_lite::future::{self, BoxedLocal};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -73,7 +71,7 @@ enum Claimed {
 
 /// Serves a connection that speaks HTTP/1, until either side ends it.
 pub fn serve(
-    backend: AnyBackend,
+    backend: Backend,
     client: Rc<Client>,
     caller: Caller,
     stream: Socket,
@@ -84,7 +82,7 @@ pub fn serve(
 
 /// Like [`serve`], with the calls of another HTTP API.
 pub fn serve_with(
-    backend: AnyBackend,
+    backend: Backend,
     client: Rc<Client>,
     caller: Caller,
     stream: Socket,
@@ -117,6 +115,8 @@ pub fn serve_with(
         .max_buf_size(BUFFER_BYTES_MAX)
         // A client can close its sending side, as `nc -N` does, and still wait for its replies.
         .half_close(true)
+        // Some clients of Consul and etcd compare names such as `X-Consul-Index` letter by letter.
+        .title_case_headers(true)
         .serve_connection(HyperIo::new(stream.clone()), service);
     Box::pin(future::or(connection, async move {
         stream.hangup().await;
@@ -127,7 +127,7 @@ pub fn serve_with(
 /// Answers one request for a probe, or with `has_metrics` for the metrics, without asking for credentials. Then it
 /// closes the connection, so that nobody can hold it.
 pub fn serve_monitor(
-    backend: AnyBackend,
+    backend: Backend,
     client: Rc<Client>,
     caller: Caller,
     stream: Socket,
@@ -143,12 +143,18 @@ pub fn serve_monitor(
     });
     let mut builder = http1::Builder::new();
     builder.timer(HyperTimer).header_read_timeout(HEADERS_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
-    Box::pin(builder.half_close(true).keep_alive(false).serve_connection(HyperIo::new(stream), service))
+    Box::pin(
+        builder
+            .title_case_headers(true)
+            .half_close(true)
+            .keep_alive(false)
+            .serve_connection(HyperIo::new(stream), service),
+    )
 }
 
 /// Answers one request on a connection that another protocol serves, such as HTTP/2.
 pub fn answer_request(
-    backend: AnyBackend,
+    backend: Backend,
     client: Rc<Client>,
     caller: &Caller,
     router: Router,
@@ -159,7 +165,7 @@ pub fn answer_request(
 
 /// Like [`answer_request`], with the calls of another HTTP API.
 pub fn answer_request_with(
-    backend: AnyBackend,
+    backend: Backend,
     client: Rc<Client>,
     caller: &Caller,
     router: Router,
@@ -174,7 +180,7 @@ pub fn answer_request_with(
 /// Creates the call of a request, whose caller may name a token in a header or in a cookie. Returns
 /// also its route, if it belongs to another protocol.
 fn call_of(
-    backend: AnyBackend,
+    backend: Backend,
     client: Rc<Client>,
     caller: &Caller,
     router: Router,
@@ -194,7 +200,6 @@ fn call_of(
 /// Answers any request.
 async fn answer(call: &Call, route: Claimed, head: Parts, mut body: Incoming) -> Response<ReplyBody> {
     let api = if let Claimed::Http(api) = route { Some(api) } else { None };
-    let is_rest = matches!(route, Claimed::Rest);
     let admitted = hosts::check(call, &head).and_then(|()| origin::check(&head, call.client().cors_origins()));
     let (origin, answered) = match admitted {
         Err(refusal) => (None, Err(refusal)),
@@ -214,9 +219,6 @@ async fn answer(call: &Call, route: Claimed, head: Parts, mut body: Incoming) ->
     let mut response = response_of(call, &head, answered);
     if let Some(origin) = origin {
         origin.allow(&head, response.headers_mut());
-    }
-    if !is_rest && head.version < Version::HTTP_2 {
-        spelling::capitalize_headers(&mut response);
     }
     response
 }

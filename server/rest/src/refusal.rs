@@ -1,6 +1,7 @@
 //! The errors of REST calls, with the table of the HTTP status code for each of drey's errors.
 
 use bytes::Bytes;
+use drey_core::operation::keyspace;
 use drey_core::{Error, Version};
 use drey_service::Outgoing;
 use drey_service::http_api::HttpApi;
@@ -162,9 +163,21 @@ impl Refusal {
 impl From<Error> for Refusal {
     fn from(error: Error) -> Refusal {
         let (status, retry) = match error.plain() {
-            Error::BucketNotFound(_) | Error::NotFound(_) => (StatusCode::NOT_FOUND, Retry::No),
-            Error::BucketExists(_) | Error::SessionExpired | Error::Refused(_) => (StatusCode::CONFLICT, Retry::No),
-            Error::InvalidArgument(_) => (StatusCode::BAD_REQUEST, Retry::No),
+            Error::BucketNotFound(_)
+            | Error::NotFound(_)
+            | Error::Keyspace(keyspace::Refusal::KeyNotFound | keyspace::Refusal::LeaseNotFound) => {
+                (StatusCode::NOT_FOUND, Retry::No)
+            }
+            Error::BucketExists(_)
+            | Error::SessionExpired
+            | Error::Refused(_)
+            | Error::FutureVersion(_)
+            | Error::NoHistory(_)
+            | Error::Importing(_)
+            | Error::Keyspace(keyspace::Refusal::LeaseExists) => (StatusCode::CONFLICT, Retry::No),
+            Error::InvalidArgument(_) | Error::Keyspace(keyspace::Refusal::TooManyKeys) => {
+                (StatusCode::BAD_REQUEST, Retry::No)
+            }
             Error::ConditionFailed => (StatusCode::PRECONDITION_FAILED, Retry::No),
             Error::NoLeader | Error::NotReady(_) => (StatusCode::SERVICE_UNAVAILABLE, Retry::Yes),
             Error::OutcomeUnknown | Error::DeadlineExceeded => (StatusCode::GATEWAY_TIMEOUT, Retry::IfRepeatable),
@@ -173,7 +186,9 @@ impl From<Error> for Refusal {
             Error::Unauthenticated(_) => (StatusCode::UNAUTHORIZED, Retry::No),
             Error::PermissionDenied(_) => (StatusCode::FORBIDDEN, Retry::No),
             // `plain` never returns `Explained`.
-            Error::DataLoss(_) | Error::Explained { .. } => (StatusCode::INTERNAL_SERVER_ERROR, Retry::No),
+            Error::DataLoss(_) | Error::ReplyLost(_) | Error::Explained { .. } => {
+                (StatusCode::INTERNAL_SERVER_ERROR, Retry::No)
+            }
         };
         Refusal { status, code: error.code(), message: error.to_string(), retry, header: None }
     }

@@ -6,7 +6,6 @@ use drey_core::printable::printable;
 use drey_node::backup::{RestoreReport, RestoredIdentities, WithIdentities};
 use drey_node::{Backup, RestoreOptions, Restored, Snapshot, Upload};
 
-use crate::Backend;
 use crate::access::changes::LAG_MAX;
 use crate::members::Administration;
 
@@ -15,14 +14,14 @@ const NAMES_CHARS_MAX: usize = 2_000;
 
 type Restoration = Result<(Restored, RestoreReport), Error>;
 
-impl<B: Backend> Administration<'_, B> {
+impl Administration<'_> {
     /// Starts a backup of these buckets, or of all buckets if the list is empty.
     pub async fn backup(&self, buckets: Vec<String>) -> Result<Backup, Error> {
         let action = match buckets.as_slice() {
             [] => "back up all buckets".to_owned(),
             buckets => format!("back up {}", buckets.join(", ")),
         };
-        self.audit(&action, self.node()?.backup(buckets).await)
+        self.audit(&action, self.node().backup(buckets).await)
     }
 
     /// Starts the upload of an archive, which is restored once it is complete.
@@ -32,7 +31,7 @@ impl<B: Backend> Administration<'_, B> {
 
     pub fn restore_with(&self, options: RestoreOptions, with: WithIdentities) -> Result<Upload, Error> {
         let action = if options.replace { "start an upload that replaces buckets" } else { "start an upload" };
-        self.audit(action, self.node()?.receive_archive_with(options, with))
+        self.audit(action, self.node().receive_archive_with(options, with))
     }
 
     /// Restores an archive that was uploaded completely.
@@ -46,12 +45,12 @@ impl<B: Backend> Administration<'_, B> {
 
     /// Makes a snapshot that the node keeps.
     pub async fn snapshot(&self, name: Option<&str>) -> Result<Snapshot, Error> {
-        self.audit("create a snapshot", self.node()?.snapshot(name).await)
+        self.audit("create a snapshot", self.node().snapshot(name).await)
     }
 
     /// Lists the snapshots of the node.
     pub fn snapshots(&self) -> Result<Vec<Snapshot>, Error> {
-        self.node()?.snapshots()
+        self.node().snapshots()
     }
 
     /// Restores buckets from a snapshot of the node.
@@ -65,7 +64,7 @@ impl<B: Backend> Administration<'_, B> {
         options: RestoreOptions,
         with: WithIdentities,
     ) -> Restoration {
-        let restoration = self.node()?.restore_snapshot_with(name, options, with).await;
+        let restoration = self.node().restore_snapshot_with(name, options, with).await;
         self.conclude(&format!("restore snapshot {name}"), restoration).await
     }
 
@@ -91,10 +90,10 @@ impl<B: Backend> Administration<'_, B> {
 
     /// Deletes a snapshot of the node.
     pub async fn delete_snapshot(&self, name: &str) -> Result<(), Error> {
-        self.audit(&format!("delete snapshot {name}"), self.node()?.delete_snapshot(name).await)
+        self.audit(&format!("delete snapshot {name}"), self.node().delete_snapshot(name).await)
     }
 
-    fn node(&self) -> Result<&drey_node::NodeHandle, Error> {
+    fn node(&self) -> &drey_node::NodeHandle {
         self.call().backend().node()
     }
 }

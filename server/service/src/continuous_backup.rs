@@ -16,7 +16,6 @@ use drey_node::node::program_state::state_of;
 use drey_node::{NodeHandle, runtime};
 use tokio::sync::Semaphore;
 
-use crate::Backend;
 use crate::access::changes::LAG_MAX;
 use crate::large_json::on_own_thread;
 use crate::members::Administration;
@@ -34,7 +33,7 @@ impl Default for Tries {
     }
 }
 
-impl<B: Backend> Administration<'_, B> {
+impl Administration<'_> {
     pub async fn set_backup(&self, request: SetBackupRequest) -> Result<SetBackupResponse, Error> {
         let SetBackupRequest { place, keep_ms, encrypt_to, unencrypted, interval_ms } = request;
         if unencrypted && !encrypt_to.is_empty() {
@@ -79,7 +78,7 @@ impl<B: Backend> Administration<'_, B> {
 
     /// Returns whether the backup has all acknowledged writes.
     pub async fn flush_backup(&self) -> Result<bool, Error> {
-        let node = self.call().backend().node()?.clone();
+        let node = self.call().backend().node().clone();
         if self.current_members().await?.backup().is_none() {
             return Err(Error::Refused("the cluster has no continuous backup".to_owned()));
         }
@@ -101,7 +100,7 @@ impl<B: Backend> Administration<'_, B> {
     }
 
     pub async fn check_backup_place(&self, request: CheckBackupPlaceRequest) -> Result<(), Error> {
-        let (node, place) = (self.call().backend().node()?.clone(), parse_place(&request.place)?);
+        let (node, place) = (self.call().backend().node().clone(), parse_place(&request.place)?);
         try_store(node, move |node| Probe::check(node, &place, request.probe)).await
     }
 
@@ -112,7 +111,7 @@ impl<B: Backend> Administration<'_, B> {
 
     /// Lets the members that are wanted try a place. Returns the names of those that could not be asked.
     async fn try_place(&self, place: Place, is_wanted: impl Fn(NodeId) -> bool) -> Result<Vec<String>, Error> {
-        let (node, status) = (self.call().backend().node()?.clone(), crate::status::status(self.call()).await?);
+        let (node, status) = (self.call().backend().node().clone(), crate::status::status(self.call()).await?);
         if status.format < FORMAT_WITH_BOUNDS {
             let why =
                 "a member has an older version, or was never reached: try again when all are upgraded and running";

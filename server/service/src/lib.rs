@@ -23,7 +23,7 @@
 //!   its current log lines and calls;
 //! - `findings` says what is wrong with the node;
 //! - [`logging`] writes the node's log;
-//! - [`kubernetes`] makes the objects of Kubernetes readable, and [`protobuf`] reads their fields;
+//! - [`kubernetes`] makes the objects of Kubernetes readable;
 //! - [`json`] and [`text`] have the forms of values that several interfaces share.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
@@ -53,7 +53,6 @@ pub mod metrics;
 mod ownership;
 pub mod pattern;
 pub mod programs;
-mod protobuf;
 pub mod regions;
 mod reload;
 pub mod rpc;
@@ -63,7 +62,9 @@ pub mod text;
 mod time_slice;
 
 pub use access::caller::{Caller, Permissions};
-pub use backend::{AnyBackend, Backend, Shards};
+pub use backend::Backend;
+#[cfg(feature = "interceptor")]
+pub use backend::Interceptor;
 pub use budgets::{Budgets, Client, Outgoing, Settings};
 pub use call::{Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
 pub use connection::{BoxedBody, Duplex, Socket};

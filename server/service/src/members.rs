@@ -16,19 +16,19 @@ use drey_node::calls::requests::{self, Request};
 use drey_node::{AccessRules, Invitation};
 
 use crate::access::admissions;
-use crate::{Backend, Call, Change, audit};
+use crate::{Call, Change, audit};
 
 pub use drey_node::calls::members::{Joined, MemberRef, NewMember};
 
 /// A call whose caller may change the cluster.
-pub struct Administration<'a, B> {
-    call: &'a Call<B>,
+pub struct Administration<'a> {
+    call: &'a Call,
     /// The administrator, for the audit log.
     name: String,
     rules: Rc<AccessRules>,
 }
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Returns the members and identities, with all changes that were acknowledged before.
     pub(crate) async fn read_members(&self) -> Result<Arc<Members>, Error> {
         let ask = |read| self.ask(Operation::Read(SYSTEM_GROUP, ReadMode::Linearizable, read));
@@ -37,7 +37,8 @@ impl<B: Backend> Call<B> {
 
     /// Returns the calls that change the cluster, if the caller is an administrator. The system
     /// group decides this, because this node may not know yet that an administrator was revoked.
-    pub async fn administration(&self) -> Result<Administration<'_, B>, Error> {
+    pub async fn administration(&self) -> Result<Administration<'_>, Error> {
+        self.backend().check_administration()?;
         self.may_be_administrator()?;
         let caller = self.caller();
         let mut rules = self.backend().access();
@@ -49,18 +50,19 @@ impl<B: Backend> Call<B> {
     }
 
     /// Like [`Call::administration`], for a call that is needed when there is no quorum. This node's own list decides.
-    pub(crate) fn administration_without_quorum(&self) -> Result<Administration<'_, B>, Error> {
+    pub(crate) fn administration_without_quorum(&self) -> Result<Administration<'_>, Error> {
+        self.backend().check_administration()?;
         let mut rules = self.backend().access();
         if rules.may_be_open && !rules.is_certain {
             // No quorum can tell whether a first token exists. If one does, it is among the writes that are lost.
-            rules = Rc::new(self.backend().access_with(drey_node::node::instruments::members(self.backend().node()?)));
+            rules = Rc::new(self.backend().access_with(drey_node::node::instruments::members(self.backend().node())));
         }
         self.require_administrator(&rules)?;
         Ok(Administration { call: self, name: self.caller().name(&rules), rules })
     }
 
     /// Lets any caller store that it has logged out, which is the only change that needs no administrator.
-    pub(crate) fn administration_of_own_session(&self) -> Administration<'_, B> {
+    pub(crate) fn administration_of_own_session(&self) -> Administration<'_> {
         let rules = self.backend().access();
         Administration { call: self, name: self.caller().name(&rules), rules }
     }
@@ -96,8 +98,8 @@ impl<B: Backend> Call<B> {
     }
 }
 
-impl<B: Backend> Administration<'_, B> {
-    pub(crate) fn call(&self) -> &Call<B> {
+impl Administration<'_> {
+    pub(crate) fn call(&self) -> &Call {
         self.call
     }
 

@@ -14,8 +14,8 @@ use drey_core::wire::format::FORMAT_WITH_OWNERS;
 use drey_core::{Error, GroupId};
 use drey_node::node::instruments::identity_connections_max;
 
+use crate::Call;
 use crate::budgets::Tenant;
-use crate::{Backend, Call};
 
 /// The maximum number of sessions that a connection remembers. Beyond it, it forgets all of them.
 const KNOWN_MAX: usize = 256;
@@ -45,7 +45,7 @@ pub(crate) struct UncertainSession {
     unowned: Command,
 }
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Returns the owner of what the caller makes.
     pub fn owner(&self) -> Owner {
         self.caller().owner(&self.backend().access())
@@ -67,7 +67,7 @@ impl<B: Backend> Call<B> {
             }
         };
         if tenant != before {
-            self.client().serve(tenant, self.backend().node().ok().map(identity_connections_max));
+            self.client().serve(tenant, Some(identity_connections_max(self.backend().node())));
         }
     }
 

@@ -14,12 +14,12 @@ use crate::budgets::Resource;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::live::Subject;
 use crate::programs::{Program, Report};
-use crate::{Backend, Call, TIMEOUT_DEFAULT_MS, audit};
+use crate::{Call, TIMEOUT_DEFAULT_MS, audit};
 
 /// A task up to this size needs no reservation, because each connection has one at a time.
 const SMALL_TASK_BYTES_MAX: usize = 8 << 10;
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Runs a program of the node's extension, which must check the caller's permission to write.
     /// Metrics and the list of calls show it as a transaction on `first_key`.
     pub async fn execute(
@@ -74,9 +74,7 @@ impl<B: Backend> Call<B> {
 
     /// Withdraws the tasks of this call's connection that still wait for a bucket's executor. They then fail.
     pub fn withdraw_tasks(&self, bucket: &BucketName) {
-        if let Ok(node) = self.backend().node() {
-            node.withdraw_tasks(bucket, self.client().number);
-        }
+        self.backend().node().withdraw_tasks(bucket, self.client().number);
     }
 
     /// Runs a program of Redis's commands, and writes the keys that it has changed to the audit log. `declared` are

@@ -16,7 +16,7 @@ use drey_consul::ConsulApi;
 use drey_node::node::instruments::deferred_admission;
 use drey_node::{Admission, ShardHandle, Stream, TooManyConnections, metrics, runtime};
 use drey_service::budgets::client::connect_deferred;
-use drey_service::{Backend, Budgets, Caller, Reload, Shards};
+use drey_service::{Backend, Budgets, Caller, Reload};
 use futures_lite::{AsyncRead, AsyncWrite};
 
 use protocol::{Protocol, Rewound};
@@ -59,13 +59,13 @@ pub(crate) async fn serve_with(
 ) {
     match admitted {
         Ok(()) if metrics_port == Some(stream.local_port()) => {
-            Box::pin(monitors::serve_metrics_port(Shards::new(handle), &budgets, stream)).await;
+            Box::pin(monitors::serve_metrics_port(Backend::new(handle), &budgets, stream)).await;
         }
         Ok(()) if handle.requires_tls() && stream.proof().is_none() => {
-            Box::pin(monitors::serve_without_tls(Shards::new(handle), &budgets, stream)).await;
+            Box::pin(monitors::serve_without_tls(Backend::new(handle), &budgets, stream)).await;
         }
         Ok(()) => {
-            let (backend, caller) = (Shards::new(handle).with_reload(reload), Caller::of(&stream));
+            let (backend, caller) = (Backend::new(handle).with_reload(reload), Caller::of(&stream));
             let late = detect_unauthenticated(backend.clone(), caller.clone());
             let is_only_redis = redis_ports.contains(&Some(stream.local_port()));
             let deferred = deferred_admission(&stream);
@@ -85,7 +85,7 @@ pub(crate) async fn serve_on_full_disk(stream: Stream) {
 /// Completes when the client must be disconnected: it has not authenticated in time, although the
 /// node requires it, or its token is no longer valid. Otherwise, unauthenticated clients could use
 /// up the connections for everybody else.
-async fn detect_unauthenticated(backend: Shards, caller: Caller) {
+async fn detect_unauthenticated(backend: Backend, caller: Caller) {
     loop {
         // Tokens may be created while a connection is open.
         let period = if backend.access().is_open() { ACCESS_CHECK_INTERVAL } else { LOGIN_TIMEOUT };
@@ -99,16 +99,15 @@ async fn detect_unauthenticated(backend: Shards, caller: Caller) {
 
 /// Serves a connection until either side ends it. Whatever a client sends, it can only harm its own
 /// connection.
-pub async fn serve_client<B, S>(backend: B, budgets: Arc<Budgets>, caller: Caller, stream: S)
+pub async fn serve_client<S>(backend: Backend, budgets: Arc<Budgets>, caller: Caller, stream: S)
 where
-    B: Backend,
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
     serve_protocols(backend, budgets, caller, stream, |_| false, false, None).await;
 }
 
-async fn serve_protocols<B, S>(
-    backend: B,
+async fn serve_protocols<S>(
+    backend: Backend,
     budgets: Arc<Budgets>,
     caller: Caller,
     stream: S,
@@ -116,10 +115,8 @@ async fn serve_protocols<B, S>(
     is_only_redis: bool,
     deferred: Option<Admission>,
 ) where
-    B: Backend,
     S: AsyncRead + AsyncWrite + Unpin + 'static,
 {
-    let backend = backend.into_any();
     let guard = |(protocol, stream)| (protocol, Rewound::ending_after_stalls(stream, is_closed_by_peer));
     let outcome = match protocol::detect(stream, PROTOCOL_TIMEOUT).await.map(guard) {
         detected @ Ok((Protocol::Http1 | Protocol::Http2, _)) if is_only_redis => {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drey_node::{Stream, runtime};
-use drey_service::{Backend, Budgets, Caller, Shards, Socket};
+use drey_service::{Backend, Budgets, Caller, Socket};
 use futures_lite::future;
 
 use super::protocol::{self, Protocol};
@@ -14,12 +14,12 @@ use super::refuse::{CLIENT_TIMEOUT, Reason, refuse_as};
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Serves a connection to `--metrics-port`.
-pub(super) async fn serve_metrics_port(backend: Shards, budgets: &Arc<Budgets>, stream: Stream) {
+pub(super) async fn serve_metrics_port(backend: Backend, budgets: &Arc<Budgets>, stream: Stream) {
     serve(backend, budgets, Caller::of(&stream), Box::new(stream), true).await;
 }
 
 /// Serves a plain connection to a node that requires TLS: answers a probe, and refuses all else.
-pub(super) async fn serve_without_tls(backend: Shards, budgets: &Arc<Budgets>, stream: Stream) {
+pub(super) async fn serve_without_tls(backend: Backend, budgets: &Arc<Budgets>, stream: Stream) {
     let caller = Caller::of(&stream);
     let is_probe = |first: &[u8]| ["/health", "/readyz", "/livez"].iter().any(|path| protocol::requests(first, path));
     match protocol::detect(stream, CLIENT_TIMEOUT).await {
@@ -30,13 +30,13 @@ pub(super) async fn serve_without_tls(backend: Shards, budgets: &Arc<Budgets>, s
     }
 }
 
-async fn serve(backend: Shards, budgets: &Arc<Budgets>, caller: Caller, stream: Socket, has_metrics: bool) {
+async fn serve(backend: Backend, budgets: &Arc<Budgets>, caller: Caller, stream: Socket, has_metrics: bool) {
     let (client, _closed) = budgets.connect();
     let late = async {
         runtime::sleep(EXCHANGE_TIMEOUT).await;
         Ok(())
     };
-    let served = drey_rest::serve_monitor(backend.into_any(), client, caller, stream, has_metrics);
+    let served = drey_rest::serve_monitor(backend, client, caller, stream, has_metrics);
     if let Err(error) = future::or(served, late).await {
         tracing::debug!(%error, "the connection of a probe failed");
     }

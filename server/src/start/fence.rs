@@ -3,7 +3,7 @@
 use std::fs;
 use std::io::{self, Write};
 
-use drey_cli::{Exit, Settings};
+use drey_cli::{Exit, StartArgs};
 use drey_node::files::identity::fence::Fenced;
 use drey_node::{Config, Repair};
 
@@ -14,14 +14,14 @@ use super::{NodeFailure, remedy};
 const OPTION_FILE: &str = "rejoin-set-at";
 
 /// Fails if the node is fenced and may not rejoin. If it may, waits for its turn, and begins the repair that does it.
-pub(super) fn check(config: &Config, args: &Settings) -> Result<(), NodeFailure> {
+pub(super) fn check(config: &Config, args: &StartArgs) -> Result<(), NodeFailure> {
     let refused = |why: String, next: &str| NodeFailure::other(why, (Exit::Refused, next.to_owned()));
     let fenced = Fenced::of(&config.data_dir).map_err(|error| refused(error.to_string(), ""))?;
     let is_rejoining = Repair::pending(&config.data_dir).is_ok_and(|repair| repair.is_some());
     let Some(fenced) = fenced.filter(|_| !is_rejoining) else { return Ok(()) };
     if fenced.rejoins_after.is_none() {
         let save = format!("drey recover --data-dir {} --save FILE", args.data_dir.display());
-        if !args.rejoins {
+        if !args.rejoin {
             record_option(args).map_err(|why| refused(why, ""))?;
             return Err(refused(fenced.explain(), &format!("{save}, then the same start with --rejoin")));
         }
@@ -42,13 +42,13 @@ pub(super) fn check(config: &Config, args: &Settings) -> Result<(), NodeFailure>
 }
 
 /// Records since when the node is started with `--rejoin`, or that it is not.
-pub(super) fn record_option(args: &Settings) -> Result<(), String> {
+pub(super) fn record_option(args: &StartArgs) -> Result<(), String> {
     let path = args.data_dir.join(OPTION_FILE);
     let record_time = |mut file: fs::File| -> io::Result<()> {
         write!(file, "{}", drey_node::runtime::now().wall_ms / 1_000)?;
         file.sync_all()
     };
-    let recorded = match (args.rejoins, path.exists()) {
+    let recorded = match (args.rejoin, path.exists()) {
         (true, false) => fs::File::create(&path).and_then(record_time),
         (false, true) => fs::remove_file(&path),
         _ => Ok(()),

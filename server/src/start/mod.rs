@@ -17,7 +17,7 @@ mod stopper;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use drey_cli::{CommonArgs, Exit, Failure, Settings, StartArgs, Startup};
+use drey_cli::{CommonArgs, Exit, Failure, StartArgs, Startup};
 use drey_core::printable::printable;
 use drey_node::files::identity::fence::{Fenced, remember_region};
 use drey_node::{
@@ -55,12 +55,12 @@ pub fn run(args: &StartArgs, common: &CommonArgs) -> Exit {
     for warning in drey_cli::stray_variables() {
         tracing::warn!("{warning}");
     }
-    let exit = run_until_stopped(&args.clone().into(), common);
+    let exit = run_until_stopped(args, common);
     logging::flush();
     exit
 }
 
-fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
+fn run_until_stopped(args: &StartArgs, common: &CommonArgs) -> Exit {
     if let Some(parent) = args.parent
         && let Err(why) = stop_with_parent(parent)
     {
@@ -71,18 +71,18 @@ fn run_until_stopped(args: &Settings, common: &CommonArgs) -> Exit {
     }
     let budgets = Budgets::new(&args.budgets);
     drey_service::budgets::script_time::set_script_time_limit(&budgets, args.max_script_time);
-    args.etcd_limits.apply_to(&budgets);
-    drey_service::keyspace::consul::set_datacenter(&budgets, &args.consul_datacenter);
+    args.apis.etcd_limits().apply_to(&budgets);
+    drey_service::keyspace::consul::set_datacenter(&budgets, &args.apis.consul_datacenter);
     drey_service::access::users::set_judge_of_commands(&budgets, drey_redis::allows_writes);
-    args.access.apply_to(&budgets);
-    if args.requires_tls13 {
+    args.access().apply_to(&budgets);
+    if args.security.requires_tls13 {
         drey_tls::require_tls13();
     }
     let Startup { mut config, admin_token } = match Startup::of(args, common) {
         Ok(startup) => startup,
         Err(failure) => return report(&failure),
     };
-    if let Some(path) = &args.audit_log
+    if let Some(path) = &args.security.audit_log
         && let Err(error) = drey_service::logging::audit_file::audit_to(path, args.live.log_level.clone())
     {
         let why = format!("cannot open the audit log {}: {error}", path.display());
@@ -177,7 +177,7 @@ impl NodeFailure {
 /// Runs a node until it stops. Completes a pending repair first.
 fn run_node(
     mut config: Config,
-    args: &Settings,
+    args: &StartArgs,
     admin_token: Option<&str>,
     stopper: &Stopper,
     reloader: &Reloader,
@@ -227,7 +227,7 @@ fn run_node(
     }
 }
 
-fn start_node(config: Config, args: &Settings) -> Result<Node, NodeFailure> {
+fn start_node(config: Config, args: &StartArgs) -> Result<Node, NodeFailure> {
     let from_start_error = |error: &StartError| NodeFailure {
         why: error.to_string(),
         remedy: remedy::for_start_error(error, args),
@@ -341,7 +341,7 @@ fn report(failure: &Failure) -> Exit {
 }
 
 /// Returns the function that serves the connections of clients.
-fn connection_handler(args: &Settings, budgets: Arc<Budgets>) -> ConnectionHandler {
+fn connection_handler(args: &StartArgs, budgets: Arc<Budgets>) -> ConnectionHandler {
     let extras = listen::Extras {
         reload: Some(|| Box::pin(reload())),
         metrics_port: args.metrics_port,

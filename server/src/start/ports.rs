@@ -2,13 +2,13 @@
 
 use std::net::SocketAddr;
 
-use drey_cli::Settings;
+use drey_cli::StartArgs;
 use drey_node::Node;
 use drey_node::listener::{BindError, BoundListener, Listener};
 
 /// Returns their listeners. They have the host of `--listen`, because that decides whether the node serves
 /// clients without a token.
-pub(super) fn open(node: &Node, args: &Settings) -> Result<Vec<Listener>, String> {
+pub(super) fn open(node: &Node, args: &StartArgs) -> Result<Vec<Listener>, String> {
     let mut listeners = Vec::new();
     for (option, port) in args.further_ports() {
         let Some(main) = node.address() else { continue };

@@ -1,10 +1,10 @@
 //! Starts what a node has for Redis clients.
 
-use drey_cli::Settings;
+use drey_cli::StartArgs;
 use drey_node::Node;
 use drey_redis::{ExtraPort, FailoverSettings, attend};
 
-pub(super) fn start(node: &Node, args: &Settings) -> Result<(), String> {
+pub(super) fn start(node: &Node, args: &StartArgs) -> Result<(), String> {
     let args = args.failover.clone();
     let settings = FailoverSettings {
         advertise: args.advertise,

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::thread;
 
 use drey_cli::config::Origins;
-use drey_cli::{LiveArgs, Settings};
+use drey_cli::{LiveArgs, StartArgs};
 use drey_core::Error;
 use drey_node::mailbox::reply;
 use drey_node::{LiveSettings, NodeHandle};
@@ -32,13 +32,13 @@ pub(super) struct Reloader {
 }
 
 struct State {
-    args: Settings,
+    args: StartArgs,
     node: Option<NodeHandle>,
 }
 
 impl Reloader {
     /// Creates the reloader of this process, for a node with these settings.
-    pub(super) fn install(args: &Settings, budgets: Arc<Budgets>) -> &'static Reloader {
+    pub(super) fn install(args: &StartArgs, budgets: Arc<Budgets>) -> &'static Reloader {
         let state = Mutex::new(State { args: args.clone(), node: None });
         RELOADER.get_or_init(|| Reloader { state, budgets, pending: AtomicU32::new(0), reload_lock: Mutex::default() })
     }
@@ -66,7 +66,7 @@ impl Reloader {
         if file.is_none() {
             return Err("the node has no configuration file: start it with --config FILE".to_owned());
         }
-        let args = Settings::from(drey_cli::parse_start_args(&words)?);
+        let args = drey_cli::parse_start_args(&words)?;
         let mut state = self.state();
         let changes = state.args.origins.changes(&args.origins);
         logging::change(args.live.log_level.clone(), args.live.log_lines_per_minute);
@@ -74,11 +74,10 @@ impl Reloader {
         if let Some(node) = &state.node {
             apply(&args, node);
         }
-        state.args.leader_priority = args.leader_priority;
-        let kept = &mut state.args.args;
-        kept.live = args.args.live;
-        kept.budgets = args.args.budgets;
-        kept.origins.adopt(args.args.origins);
+        let kept = &mut state.args;
+        kept.live = args.live;
+        kept.budgets = args.budgets;
+        kept.origins.adopt(args.origins);
         Ok(changes)
     }
 
@@ -88,9 +87,9 @@ impl Reloader {
 }
 
 /// Gives a node the settings that can change while it runs.
-fn apply(args: &Settings, node: &NodeHandle) {
+fn apply(args: &StartArgs, node: &NodeHandle) {
     node.change(live_settings(&args.live));
-    drey_node::node::instruments::set_leader_priority(node, args.leader_priority);
+    drey_node::node::instruments::set_leader_priority(node, args.live.leader_priority);
 }
 
 /// Converts the settings that can change to those of the node itself.

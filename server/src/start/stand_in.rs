@@ -5,7 +5,7 @@
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::sync::Arc;
 
-use drey_cli::Settings;
+use drey_cli::StartArgs;
 use drey_node::listener::{BoundListener, Listener};
 use drey_node::{Config, Node};
 
@@ -20,7 +20,7 @@ pub(super) struct StandIn {
 
 impl StandIn {
     /// Opens the ports of a node with this configuration.
-    pub(super) fn start(of: &Config, args: &Settings) -> Result<Option<StandIn>, Box<dyn std::error::Error>> {
+    pub(super) fn start(of: &Config, args: &StartArgs) -> Result<Option<StandIn>, Box<dyn std::error::Error>> {
         let Some(listen) = &of.listen else { return Ok(None) };
         let address = listen.to_socket_addrs()?.next().ok_or("the name has no address")?;
         let mut config = Config::in_memory();

@@ -25,24 +25,9 @@ fn origins(cli: Cli) -> Origins {
 
 /// Returns the resulting arguments of the node, without their sources.
 fn outcome(options: &[String]) -> String {
-    let Cli { common, command } = start(options);
+    let Cli { common, command, .. } = start(options);
     let Command::Start(args) = command else { panic!("it is drey start") };
-    let settings = drey_cli::Settings::from(*args.clone());
-    let memory = settings.memory;
-    let script_time = settings.max_script_time;
-    let metrics_port = settings.metrics_port;
-    let priority = settings.leader_priority;
-    let region = (settings.region.clone(), settings.rejoins);
-    let failover = settings.failover;
-    let apis = (settings.etcd_limits, settings.consul_datacenter);
-    format!(
-        "{common:?} {memory:?} {script_time:?} {metrics_port:?} {priority} {region:?} {failover:?} {apis:?} {:?} {} {} {:?} {:?}",
-        settings.access,
-        settings.requires_tls13,
-        settings.requires_admission,
-        settings.audit_log,
-        StartArgs { config: None, origins: Origins::default(), ..*args }
-    )
+    format!("{common:?} {:?}", StartArgs { config: None, origins: Origins::default(), ..*args })
 }
 
 /// Writes a file in the test's directory.

@@ -1,16 +1,14 @@
-//! A wrapper around a real node's shards that lets a test count, delay and fail calls.
+//! Lets a test count, delay and fail calls.
 
-use std::rc::Rc;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use drey_core::operation::{BucketInfo, Entry, Operation, ReadOp, Reply};
-use drey_core::system::Members;
+use drey_core::operation::{Entry, Operation, ReadOp, Reply};
 use drey_core::{Error, Version};
-use drey_node::metrics::{ExecutorMetrics, Measured};
-use drey_node::{AccessRules, Invitation, InvitedMember, NodeHandle, NodeStatus, Readiness, runtime};
-use drey_service::{Backend, Shards};
+use drey_node::{ClientId, Readiness, ShardHandle, runtime};
+use drey_service::Interceptor;
 
 /// A get of this key waits until its deadline.
 pub(crate) const HANGS: &str = "hangs";
@@ -56,10 +54,8 @@ pub(crate) struct TestControls {
     pub has_no_quorum: AtomicBool,
 }
 
-/// The wrapper. There is one on each executor.
-#[derive(Clone)]
+/// The interceptor of one connection.
 pub(crate) struct Instrumented {
-    pub shards: Shards,
     pub controls: Arc<TestControls>,
 }
 
@@ -79,47 +75,33 @@ impl Drop for Waiting {
     }
 }
 
-impl Backend for Instrumented {
-    fn node(&self) -> Result<&NodeHandle, Error> {
-        self.shards.node()
+impl Interceptor for Instrumented {
+    fn member_changes(&self, changes: u64) -> u64 {
+        changes + self.controls.member_changes.load(Ordering::SeqCst)
     }
 
-    fn groups(&self) -> u32 {
-        self.shards.groups()
+    fn readiness(&self, readiness: Readiness) -> Readiness {
+        Readiness { buckets: !self.controls.has_no_quorum.load(Ordering::SeqCst), ..readiness }
     }
 
-    fn member_changes(&self) -> u64 {
-        self.shards.member_changes() + self.controls.member_changes.load(Ordering::SeqCst)
+    fn request<'a>(
+        &'a self,
+        node: &'a ShardHandle,
+        client: ClientId,
+        operation: Operation,
+        timeout_ms: u64,
+    ) -> BoxedFuture<'a> {
+        Box::pin(self.answer(node, client, operation, timeout_ms))
     }
+}
 
-    fn access(&self) -> Rc<AccessRules> {
-        self.shards.access()
-    }
+type BoxedFuture<'a> = Pin<Box<dyn Future<Output = Result<Reply, Error>> + 'a>>;
 
-    fn access_with(&self, members: Arc<Members>) -> AccessRules {
-        self.shards.access_with(members)
-    }
-
-    fn readiness(&self) -> Readiness {
-        let buckets = !self.controls.has_no_quorum.load(Ordering::SeqCst);
-        Readiness { buckets, ..self.shards.readiness() }
-    }
-
-    fn metrics(&self) -> &Arc<ExecutorMetrics> {
-        self.shards.metrics()
-    }
-
-    fn measured(&self) -> Measured {
-        self.shards.measured()
-    }
-
-    fn largest_buckets(&self, status: &NodeStatus) -> impl Future<Output = Vec<BucketInfo>> {
-        self.shards.largest_buckets(status)
-    }
-
-    async fn request(
+impl Instrumented {
+    async fn answer(
         &self,
-        client: drey_node::ClientId,
+        node: &ShardHandle,
+        client: ClientId,
         operation: Operation,
         timeout_ms: u64,
     ) -> Result<Reply, Error> {
@@ -147,18 +129,6 @@ impl Backend for Instrumented {
             Operation::Read(_, _, ReadOp::ScanNext { .. }) => runtime::sleep(PAGE_DELAY).await,
             _ => {}
         }
-        self.shards.request(client, operation, timeout_ms).await
-    }
-
-    fn status(&self) -> impl Future<Output = Result<NodeStatus, Error>> {
-        self.shards.status()
-    }
-
-    fn invite(&self, offer: Invitation, timeout_ms: u64) -> impl Future<Output = Result<InvitedMember, Error>> {
-        self.shards.invite(offer, timeout_ms)
-    }
-
-    fn accept_invitation(&self, offer: Invitation) -> impl Future<Output = Result<(), Error>> {
-        self.shards.accept_invitation(offer)
+        node.request(client, operation, timeout_ms).await
     }
 }

@@ -305,9 +305,10 @@ impl Cluster {
 
     /// Returns the resident memory that the manual allows for the threads of a node's shards after the first.
     pub(crate) fn memory_of_further_shards(&self, node: usize) -> u64 {
-        let log = self.log(node);
-        let shards = log.rsplit_once("shards: ").and_then(|(_, rest)| rest.split_once(',')).unwrap().0;
-        (shards.parse::<u64>().unwrap() - 1) * (2 << 20)
+        let threads = std::fs::read_dir(format!("/proc/{}/task", self.processes[node].as_ref().unwrap().id())).unwrap();
+        let names = threads.filter_map(|thread| std::fs::read_to_string(thread.ok()?.path().join("comm")).ok());
+        let shards = names.filter(|name| name.starts_with("drey-store-")).count() as u64;
+        (shards - 1) * (2 << 20)
     }
 
     /// Returns the CPU time that a node has used. Unlike the time on a clock, it does not grow with other load.

@@ -11,7 +11,7 @@ use drey_client::proto::cluster_client::ClusterClient;
 use drey_client::proto::kv_client::KvClient;
 use drey_node::{Config, ConnectionHandler, Engine, Node};
 use drey_server::listen;
-use drey_service::{Budgets, Caller, Settings, Shards};
+use drey_service::{Backend, Budgets, Caller, Settings};
 use futures_lite::future::block_on;
 use tempfile::TempDir;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -42,7 +42,7 @@ impl Server {
         let on_connection: ConnectionHandler = {
             let controls = Arc::clone(&controls);
             Arc::new(move |handle, stream, _| {
-                let backend = Instrumented { shards: Shards::new(handle), controls: Arc::clone(&controls) };
+                let backend = Backend::new(handle).with_interceptor(Instrumented { controls: Arc::clone(&controls) });
                 let caller = Caller::of(&stream);
                 Box::pin(listen::serve_client(backend, Arc::clone(&budgets), caller, stream))
             })

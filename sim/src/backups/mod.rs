@@ -8,13 +8,12 @@ mod staging;
 mod store;
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use drey_core::operation::Write;
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::shipping::{Destination, GroupFolder, InFork, Leader, ObjectError, Origin, Position, Tail};
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::{GroupId, LogIndex, Term};
 
@@ -49,29 +48,29 @@ pub(crate) struct Backups {
     /// The latest time that retention has taken for the present.
     surveyed_ms: u64,
     /// Hashes of states that leaders had, by their epoch: a recovery from a lost quorum uses positions again.
-    states: SortedMap<(GroupId, u64, Position), u64>,
+    states: BTreeMap<(GroupId, u64, Position), u64>,
     /// The epoch of each timeline.
-    epochs: SortedMap<(GroupId, u64), u64>,
+    epochs: BTreeMap<(GroupId, u64), u64>,
     now_ms: u64,
     /// The fork of the cluster's last manifest.
     fork: u32,
     /// The fork that was reserved last, by the one that the cluster has to leave.
-    reserved: SortedMap<u32, u32>,
+    reserved: BTreeMap<u32, u32>,
     /// The highest term in which each group had a leader.
-    terms: SortedMap<GroupId, Term>,
+    terms: BTreeMap<GroupId, Term>,
     /// Whether the cluster may have lost committed entries.
     has_new_history: bool,
     /// When a second writer starts, if one is still to come.
     staging_at_ms: Option<u64>,
     staging: Option<Staging>,
     has_had_staging: bool,
-    forks_of_staging: SortedSet<u32>,
+    forks_of_staging: BTreeSet<u32>,
     /// Whether the cluster has saved a manifest since the second writer has begun its last fork.
     has_outlived_staging: bool,
     /// Whether the image of a disk has continued the fork of the silent cluster, so that it counts as the original.
     has_lost_fork: bool,
     /// The wall time at which a leader was first seen with a position.
-    applied_ms: SortedMap<(GroupId, Position), u64>,
+    applied_ms: BTreeMap<(GroupId, Position), u64>,
     /// The groups whose backup has caught up after the faults.
     complete: BTreeSet<GroupId>,
 }
@@ -97,20 +96,20 @@ impl Backups {
             failures: Some(*rng.pick(&[0, 30, 200])),
             outage_until_ms: 0,
             surveyed_ms: 0,
-            states: SortedMap::new(),
-            epochs: SortedMap::new(),
+            states: BTreeMap::new(),
+            epochs: BTreeMap::new(),
             now_ms: 0,
             fork: 0,
-            reserved: SortedMap::new(),
-            terms: SortedMap::new(),
+            reserved: BTreeMap::new(),
+            terms: BTreeMap::new(),
             has_new_history: false,
             staging_at_ms: rng.chance(500).then(|| rng.below(20_000)),
             staging: None,
             has_had_staging: false,
-            forks_of_staging: SortedSet::new(),
+            forks_of_staging: BTreeSet::new(),
             has_outlived_staging: false,
             has_lost_fork: false,
-            applied_ms: SortedMap::new(),
+            applied_ms: BTreeMap::new(),
             complete: BTreeSet::new(),
             rng,
         };

@@ -1,10 +1,10 @@
 //! A store of objects whose puts fail, repeat or arrive late.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use drey_core::shipping::{ObjectError, Objects};
-use drey_core::sorted::SortedMap;
 
 use crate::rng::Rng;
 
@@ -13,7 +13,7 @@ const LATE_MS_MAX: u64 = 5_000;
 
 /// Objects, without faults.
 #[derive(Clone, Default)]
-pub(super) struct Plain(pub RefCell<SortedMap<String, Bytes>>);
+pub(super) struct Plain(pub RefCell<BTreeMap<String, Bytes>>);
 
 impl Objects for Plain {
     fn put(&self, name: &str, content: Bytes) -> Result<(), ObjectError> {

@@ -4,7 +4,8 @@
 //! clocks. That offset includes the delay of the leader's last survey, so it falls when a quick survey
 //! follows a slow one.
 
-use drey_core::sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use drey_core::{GroupId, LogIndex};
 
 #[derive(Clone, Copy)]
@@ -16,7 +17,7 @@ struct Offset {
 
 /// The offsets in the entries that each group has applied.
 #[derive(Default)]
-pub(crate) struct ClockOffsets(SortedMap<GroupId, Offset>);
+pub(crate) struct ClockOffsets(BTreeMap<GroupId, Offset>);
 
 impl ClockOffsets {
     /// A replica has applied the entries up to an index. One that lags tells nothing new.

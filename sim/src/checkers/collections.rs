@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use drey_core::collection::{Element, Kind};
 use drey_core::name::Key;
-use drey_core::sorted::IndirectSort;
 
 pub(crate) const MODEL: &str = "a collection has the elements of its model";
 
@@ -118,8 +117,8 @@ impl Model {
         }
         let Some((entries, records)) = elements.split_at_checked(self.items.len()) else { return false };
         let (mut records, mut expected) = (records.to_vec(), self.stream.records());
-        records.indirect_sort();
-        expected.indirect_sort();
+        records.sort();
+        expected.sort();
         self.kind == Some(kind)
             && records == expected
             && entries.iter().zip(&self.items).all(|(found, item)| *found == element(kind, *item))

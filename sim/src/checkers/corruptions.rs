@@ -1,15 +1,16 @@
 //! The replicas whose stores the simulator has corrupted. Only these may be found to differ.
 
-use drey_core::sorted::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
+
 use drey_core::{GroupId, NodeId};
 
 /// The corrupted replicas of a run.
 #[derive(Debug, Default)]
 pub struct Corruptions {
-    present: SortedSet<(GroupId, NodeId)>,
+    present: BTreeSet<(GroupId, NodeId)>,
     /// Healed replicas, each with an index at which it was right again. A leader waits for late
     /// hashes, so it may report a scrub at an earlier index long after that.
-    healed: SortedMap<(GroupId, NodeId), u64>,
+    healed: BTreeMap<(GroupId, NodeId), u64>,
 }
 
 impl Corruptions {
@@ -20,7 +21,7 @@ impl Corruptions {
 
     /// All replicas of a group are equal at this index.
     pub fn heal(&mut self, group: GroupId, index: u64) {
-        let healed = self.present.remove_if(|(of, _)| *of == group).into_iter();
+        let healed = self.present.extract_if(.., |(of, _)| *of == group).collect::<Vec<_>>().into_iter();
         self.healed.extend(healed.map(|replica| (replica, index)));
     }
 

@@ -5,7 +5,7 @@
 //! intervals overlap, an update was lost. If the rest of the final sum is larger than all unknown
 //! increments together, an increment was applied twice.
 
-use drey_core::sorted::SortedMap;
+use std::collections::BTreeMap;
 
 use super::Violation;
 use crate::workloads::counters::{Count, Counted};
@@ -74,7 +74,7 @@ fn check_times(counts: &[Count]) -> Result<(), Violation> {
     }
     events.sort_unstable();
     let mut greatest = 0;
-    let mut floors: SortedMap<usize, u64> = SortedMap::new();
+    let mut floors: BTreeMap<usize, u64> = BTreeMap::new();
     for (_, is_return, position) in events {
         if !is_return {
             floors.insert(position, greatest);

@@ -1,7 +1,8 @@
 //! Tracks which replicas may have another history than the rest of their group. That is possible
 //! only after a disk was rolled back.
 
-use drey_core::sorted::SortedSet;
+use std::collections::BTreeSet;
+
 use drey_core::{GroupId, NodeId};
 
 /// The replicas that may differ from the others.
@@ -12,10 +13,10 @@ pub struct Divergence {
     /// Whether a peer sent false messages.
     pub has_false_messages: bool,
     /// Replicas that may have entries that the others have lost, until their state is replaced.
-    diverged: SortedSet<(GroupId, NodeId)>,
-    replaced: SortedSet<(GroupId, NodeId)>,
+    diverged: BTreeSet<(GroupId, NodeId)>,
+    replaced: BTreeSet<(GroupId, NodeId)>,
     /// Replicas whose leader has told them that they lost entries.
-    notified: SortedSet<(GroupId, NodeId)>,
+    notified: BTreeSet<(GroupId, NodeId)>,
 }
 
 impl Divergence {

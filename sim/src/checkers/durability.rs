@@ -4,7 +4,7 @@
 //! Linearizability implies this if the history ends with reads of all keys. This checker needs no
 //! search, reports the loss more clearly, and notices if the last reads are missing.
 
-use drey_core::sorted::SortedMap;
+use std::collections::BTreeMap;
 
 use super::Violation;
 use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
@@ -13,7 +13,7 @@ const INVARIANT: &str = "acknowledged implies durable";
 
 /// Checks the last read of every key that was ever written.
 pub fn check(history: &History) -> Result<(), Violation> {
-    let mut keys: SortedMap<(ObjectId, Slot), Key<'_>> = SortedMap::new();
+    let mut keys: BTreeMap<(ObjectId, Slot), Key<'_>> = BTreeMap::new();
     for operation in &history.operations {
         for (slot, effect) in effects(operation) {
             let key = keys.entry((operation.object, slot)).or_default();

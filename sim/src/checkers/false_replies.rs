@@ -2,10 +2,11 @@
 //! receive them. Each kind of change breaks one invariant, and the checkers must report exactly
 //! that invariant. Only `tests/false_replies.rs` uses this: no seed does.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write};
-use drey_core::sorted::SortedMap;
 use drey_core::{Error, Version};
 
 use crate::checkers::{ONE_VERSION, counters, expiry, local_reads, locks, scans};
@@ -87,14 +88,14 @@ pub struct ReplyForger {
     kind: FalseReply,
     rng: Rng,
     /// For each key, its latest value in any reply, and the one before.
-    seen: SortedMap<Name, [Option<Entry>; 2]>,
-    refused: SortedMap<Name, Bytes>,
+    seen: BTreeMap<Name, [Option<Entry>; 2]>,
+    refused: BTreeMap<Name, Bytes>,
 }
 
 impl ReplyForger {
     /// Creates a forger of one kind of false reply.
     pub fn new(kind: FalseReply, rng: Rng) -> ReplyForger {
-        ReplyForger { kind, rng, seen: SortedMap::new(), refused: SortedMap::new() }
+        ReplyForger { kind, rng, seen: BTreeMap::new(), refused: BTreeMap::new() }
     }
 
     /// Changes a reply, if it matches. `is_final`: this is one of the last reads.

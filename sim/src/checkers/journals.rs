@@ -2,7 +2,7 @@
 //! that agrees with the order of time. A refused entry is not. Each read is a prefix of all later
 //! reads.
 
-use drey_core::sorted::{IndirectSort, SortedMap};
+use std::collections::BTreeMap;
 
 use super::Violation;
 use crate::workloads::journal::{Appended, Event};
@@ -19,7 +19,7 @@ pub const ORDER: &str = "a journal only grows, at its end";
 
 /// Checks all operations on a journal. `last` is its final content.
 pub fn check(events: &[Event], last: &[u32]) -> Result<(), Violation> {
-    let mut places = SortedMap::new();
+    let mut places = BTreeMap::new();
     for (place, entry) in last.iter().enumerate() {
         if places.insert(*entry, place).is_some() {
             return Err(Violation::new(UNEXPECTED_ENTRY, format!("entry {entry} is there twice: {last:?}")));
@@ -54,7 +54,7 @@ fn check_append(event: &Event, place: Option<usize>) -> Result<(), Violation> {
 
 /// Checks in the order of time that each append comes after all entries that were known before its
 /// call, and that each read contains them.
-fn check_times(events: &[Event], places: &SortedMap<u32, usize>) -> Result<(), Violation> {
+fn check_times(events: &[Event], places: &BTreeMap<u32, usize>) -> Result<(), Violation> {
     // The length of the journal that an event proves.
     let known = |event: &Event| match &event.appended {
         Appended::Read(found) => Some(found.len()),
@@ -68,8 +68,8 @@ fn check_times(events: &[Event], places: &SortedMap<u32, usize>) -> Result<(), V
             times.push((event.returned, true, at));
         }
     }
-    times.indirect_sort();
-    let (mut longest, mut floors) = (0, SortedMap::new());
+    times.sort();
+    let (mut longest, mut floors) = (0, BTreeMap::new());
     for (_, is_return, at) in times {
         if !is_return {
             floors.insert(at, longest);

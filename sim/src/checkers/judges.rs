@@ -1,11 +1,12 @@
 //! Gives each committed entry to the [reference model](drey_core::model), and compares the replies and
 //! the contents of the replicas with what it predicts.
 
+use std::collections::BTreeMap;
+
 use drey_core::machine::Machine;
 use drey_core::model::{Judge, Tally};
 use drey_core::operation::Reply;
 use drey_core::placement::all_groups;
-use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::Committed;
 use drey_core::store::Read;
 use drey_core::system::Founder;
@@ -26,7 +27,7 @@ const SEEN_CHARS_MAX: usize = 4_000;
 /// The judge of each group.
 #[derive(Default)]
 pub struct Judges {
-    by_group: SortedMap<GroupId, Judge>,
+    by_group: BTreeMap<GroupId, Judge>,
     /// What the judges have counted that are gone.
     former: Tally,
 }

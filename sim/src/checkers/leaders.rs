@@ -1,6 +1,7 @@
 //! There is one leader in each term of each group (Raft's election safety).
 
-use drey_core::sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use drey_core::{GroupId, NodeId};
 
 use super::Violation;
@@ -9,7 +10,7 @@ use super::Violation;
 #[derive(Default)]
 pub struct Leaders {
     /// The leaders by the cluster's epoch, the group and the term.
-    of: SortedMap<(u64, GroupId, u64), NodeId>,
+    of: BTreeMap<(u64, GroupId, u64), NodeId>,
     epoch: u64,
 }
 

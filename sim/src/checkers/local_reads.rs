@@ -6,7 +6,7 @@
 //! Nothing is promised between nodes, after a restart, or between a client's own writes and its
 //! local reads.
 
-use drey_core::sorted::SortedMap;
+use std::collections::BTreeMap;
 
 use super::Violation;
 use crate::checkers::history::{Call, History, ObjectId, Operation, Outcome, Slot, Step, ValueId};
@@ -26,7 +26,7 @@ pub fn check(history: &History) -> Result<(), Violation> {
 }
 
 fn check_values(history: &History) -> Result<(), Violation> {
-    let mut writes: SortedMap<ValueId, &Operation> = SortedMap::new();
+    let mut writes: BTreeMap<ValueId, &Operation> = BTreeMap::new();
     for operation in &history.operations {
         written(&operation.call).into_iter().for_each(|value| {
             writes.insert(value, operation);
@@ -67,9 +67,9 @@ struct KeyState {
 /// The state of a process's copy, as far as finished reads have shown it.
 #[derive(Default)]
 struct Copy {
-    keys: SortedMap<(ObjectId, Slot), KeyState>,
+    keys: BTreeMap<(ObjectId, Slot), KeyState>,
     /// The highest version that a scan has returned for each group.
-    groups: SortedMap<drey_core::GroupId, u64>,
+    groups: BTreeMap<drey_core::GroupId, u64>,
 }
 
 /// Checks in the order of time that each read returns nothing older than the reads that ended
@@ -84,8 +84,8 @@ fn check_processes(history: &History) -> Result<(), Violation> {
         }
     }
     events.sort_unstable();
-    let mut copies: SortedMap<(u64, Option<u64>), Copy> = SortedMap::new();
-    let mut floors: SortedMap<usize, (Vec<(Slot, KeyState)>, u64)> = SortedMap::new();
+    let mut copies: BTreeMap<(u64, Option<u64>), Copy> = BTreeMap::new();
+    let mut floors: BTreeMap<usize, (Vec<(Slot, KeyState)>, u64)> = BTreeMap::new();
     for (_, is_return, position) in events {
         let read = &history.operations[position];
         let (object, group) = (read.object, history.groups[read.object.0]);

@@ -1,8 +1,6 @@
 //! Locks: from when a client learns that it holds a lock until it asks to release it, no other
 //! client is told the same. The token of the holder stays in place.
 
-use drey_core::sorted::IndirectSort;
-
 use super::Violation;
 use crate::workloads::locks::Hold;
 
@@ -15,7 +13,7 @@ pub const TAKEN_AWAY: &str = "what is locked stays locked";
 pub fn check(holds: &[Hold], last: &[Option<Option<u64>>]) -> Result<(), Violation> {
     for (lock, last) in last.iter().enumerate() {
         let mut holds: Vec<Hold> = holds.iter().filter(|hold| hold.lock == lock).copied().collect();
-        holds.indirect_sort_by_key(|hold| hold.from);
+        holds.sort_by_key(|hold| hold.from);
         for pair in holds.windows(2) {
             if let [before, behind] = pair
                 && before.until > behind.from

@@ -1,10 +1,10 @@
 //! The rules of a change of voters. Each change that a group commits is judged by what its leader could know when
 //! it proposed that change.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use drey_core::raft::Configuration;
-use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::Committed;
 use drey_core::system::{Member, Members, Vote};
 use drey_core::{GroupId, LogIndex, NodeId, Term};
@@ -29,7 +29,7 @@ pub(crate) struct Proposal {
 
 /// The proposals that are not judged yet, by the positions of their entries.
 #[derive(Default)]
-pub(crate) struct Proposals(SortedMap<(GroupId, Term, LogIndex), Proposal>);
+pub(crate) struct Proposals(BTreeMap<(GroupId, Term, LogIndex), Proposal>);
 
 impl Proposals {
     pub(crate) fn add(&mut self, position: (GroupId, Term, LogIndex), proposal: Proposal) {

@@ -2,7 +2,7 @@
 //! a pure function from a state and an operation with its result to the next state, or to `None` if
 //! the result is impossible in that state.
 
-use drey_core::sorted::SortedMap;
+use std::collections::BTreeMap;
 
 use crate::checkers::history::{ABSENT, Call, Found, Guard, OBJECT_KEYS_MAX, Operation, Outcome, Slot, Step, ValueId};
 
@@ -42,9 +42,9 @@ impl State {
 /// The known versions of values. Each is from a reply that contained both.
 #[derive(Clone, Debug, Default)]
 pub struct Versions {
-    of: SortedMap<ValueId, u64>,
+    of: BTreeMap<ValueId, u64>,
     /// The value that a version gave to a key.
-    at: SortedMap<(Slot, u64), ValueId>,
+    at: BTreeMap<(Slot, u64), ValueId>,
 }
 
 impl Versions {

@@ -3,13 +3,12 @@
 //! Each version of such a bucket, except its first, has changes. So a version that a watcher of the
 //! whole bucket passes without them is a gap.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
 use drey_core::name::KeyRange;
 use drey_core::operation::{BatchOp, Change, ChangeKind, Changes, Entry, KeyHistory, KeyVersion, RangeRead};
-use drey_core::sorted::SortedMap;
 
 use super::expiry::WALL_CLOCK_SKEW_MS_MAX;
 use super::{Violation, ensure};
@@ -22,9 +21,9 @@ const COMMITTED: &str = "a history has each committed write once, and no other";
 const TIMED: &str = "a time names the state that was current then";
 
 /// Each key with its version and its value.
-type State = SortedMap<Bytes, (u64, Bytes)>;
+type State = BTreeMap<Bytes, (u64, Bytes)>;
 
-type ByVersion = SortedMap<u64, Vec<Seen>>;
+type ByVersion = BTreeMap<u64, Vec<Seen>>;
 
 /// A change, without what depends on the time of the read.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,10 +76,10 @@ pub(crate) struct Past {
     writes: Vec<Written>,
     changes: ByVersion,
     watches: Vec<(KeyRange, Range<u64>, ByVersion)>,
-    reads: SortedMap<u64, Vec<Read>>,
+    reads: BTreeMap<u64, Vec<Read>>,
     listings: Vec<Listing>,
     /// The times of versions, as the histories of keys tell them.
-    times: SortedMap<u64, u64>,
+    times: BTreeMap<u64, u64>,
     /// The times that were read, each with its version and the last one that was acknowledged.
     resolutions: Vec<(u64, u64, u64)>,
     /// The values that have expired, each with the time at which a watcher learned that.
@@ -107,7 +106,7 @@ impl Past {
         let (versions, seen) = (from..found.next.0, || format!("from {from} on: {found:?}"));
         let are_inside = found.changes.iter().all(|change| versions.contains(&change.version.0));
         ensure(from <= versions.end && are_inside && found.changes.is_sorted_by_key(|it| it.version), GAP, seen)?;
-        let mut changes: ByVersion = SortedMap::new();
+        let mut changes: ByVersion = BTreeMap::new();
         for change @ Change { version, kind, previous, .. } in &found.changes {
             let value = if let ChangeKind::Put(entry) = kind { Some(entry.value.clone()) } else { None };
             if let (ChangeKind::Expire(_), Some(previous)) = (kind, previous) {
@@ -207,7 +206,7 @@ impl Past {
 
     /// Each value has the version of its write, and expires only after its time.
     fn check_values(&self) -> Result<(), Violation> {
-        let (mut versions, mut lives_until) = (SortedMap::new(), SortedMap::new());
+        let (mut versions, mut lives_until) = (BTreeMap::new(), BTreeMap::new());
         for (version, changes) in &self.changes {
             for value in changes.iter().filter_map(|seen| seen.value.as_ref()) {
                 let before = versions.insert(value, *version);
@@ -231,9 +230,9 @@ impl Past {
     }
 
     /// Follows the changes from each state that a client has read as a whole.
-    fn states(&self) -> Result<SortedMap<u64, State>, Violation> {
+    fn states(&self) -> Result<BTreeMap<u64, State>, Violation> {
         let last = self.reads.keys().chain(self.changes.keys()).max().copied().unwrap_or_default();
-        let (mut known, mut states) = (Some(State::new()), SortedMap::new());
+        let (mut known, mut states) = (Some(State::new()), BTreeMap::new());
         for version in self.first..=last {
             let reads = self.reads.get(&version).map_or(&[][..], Vec::as_slice);
             let is_whole = |found: &&Read| found.read.range.is_everything() && !found.more && !found.read.keys_only;
@@ -251,7 +250,7 @@ impl Past {
     }
 
     /// The state after a write is the one before it, with its operations.
-    fn check_effects(&self, states: &SortedMap<u64, State>) -> Result<(), Violation> {
+    fn check_effects(&self, states: &BTreeMap<u64, State>) -> Result<(), Violation> {
         for (ops, version) in self.writes.iter().filter_map(|written| Some((&written.ops, written.version?))) {
             let (Some(before), Some(after)) = (states.get(&(version - 1)), states.get(&version)) else { continue };
             let mut state = before.clone();
@@ -275,7 +274,7 @@ impl Past {
     }
 
     /// Each listed version holds until the next one, and the key has not changed before the last.
-    fn check_listing(&self, listing: &Listing, states: &SortedMap<u64, State>) -> Result<(), Violation> {
+    fn check_listing(&self, listing: &Listing, states: &BTreeMap<u64, State>) -> Result<(), Violation> {
         let Listing { key, newest, oldest, page } = listing;
         let mut until = newest + 1;
         for KeyVersion { version, kind, .. } in &page.versions {

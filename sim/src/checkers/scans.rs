@@ -2,8 +2,9 @@
 //! write up to that version and nothing else, whether it is linearizable or local. A linearizable
 //! scan is not older than its call. No scan contains writes that were sent after its return.
 
+use std::collections::BTreeMap;
+
 use drey_core::GroupId;
-use drey_core::sorted::{IndirectSort, SortedMap};
 
 use super::Violation;
 use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
@@ -37,10 +38,10 @@ pub fn check(history: &History) -> Result<(), Violation> {
 struct VersionTimes {
     /// Writes in the order of their returns, each with the highest version that was returned by
     /// then.
-    returned: SortedMap<GroupId, Vec<(u64, u64)>>,
+    returned: BTreeMap<GroupId, Vec<(u64, u64)>>,
     /// Writes in the order of their calls, each with the lowest version of all that were called
     /// from then on.
-    called: SortedMap<GroupId, Vec<(u64, u64)>>,
+    called: BTreeMap<GroupId, Vec<(u64, u64)>>,
 }
 
 impl VersionTimes {
@@ -53,7 +54,7 @@ impl VersionTimes {
             times.called.entry(group).or_default().push((operation.called, version));
         }
         for returned in times.returned.values_mut() {
-            returned.indirect_sort();
+            returned.sort();
             let mut greatest = 0;
             returned.iter_mut().for_each(|(_, version)| {
                 greatest = greatest.max(*version);
@@ -61,7 +62,7 @@ impl VersionTimes {
             });
         }
         for called in times.called.values_mut() {
-            called.indirect_sort();
+            called.sort();
             let mut smallest = u64::MAX;
             called.iter_mut().rev().for_each(|(_, version)| {
                 smallest = smallest.min(*version);
@@ -90,15 +91,15 @@ impl VersionTimes {
 
 type Key = (ObjectId, Slot);
 
-type ByVersion<'a> = SortedMap<u64, (bool, &'a Operation)>;
+type ByVersion<'a> = BTreeMap<u64, (bool, &'a Operation)>;
 
 /// The writes of each key.
 #[derive(Default)]
 struct Changes<'a> {
     /// The acknowledged writes of each key by version, and whether the key had a value afterwards.
-    known: SortedMap<Key, ByVersion<'a>>,
+    known: BTreeMap<Key, ByVersion<'a>>,
     /// Operations that may have deleted a key at an unknown version.
-    may_delete: SortedMap<Key, Vec<&'a Operation>>,
+    may_delete: BTreeMap<Key, Vec<&'a Operation>>,
 }
 
 impl<'a> Changes<'a> {

@@ -1,7 +1,8 @@
 //! Equal states at equal indexes (Raft's state machine safety): all replicas of a group that have
 //! applied the same entries have the same data, byte for byte.
 
-use drey_core::sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use drey_core::{GroupId, NodeId};
 
 use super::Violation;
@@ -9,7 +10,7 @@ use super::Violation;
 /// The first known state of each group at each applied index.
 #[derive(Default)]
 pub struct States {
-    of: SortedMap<(GroupId, u64), (NodeId, u64)>,
+    of: BTreeMap<(GroupId, u64), (NodeId, u64)>,
     compared: u64,
 }
 

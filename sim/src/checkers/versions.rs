@@ -2,8 +2,9 @@
 //! before its call, no two writes of a group have the same version, and later reads of a key never
 //! return a lower one.
 
+use std::collections::BTreeMap;
+
 use drey_core::GroupId;
-use drey_core::sorted::SortedMap;
 
 use super::Violation;
 use crate::checkers::history::{History, ObjectId, Operation, Slot};
@@ -27,9 +28,9 @@ fn check_writes(history: &History) -> Result<(), Violation> {
         }
     }
     events.sort_unstable();
-    let mut floors: SortedMap<GroupId, u64> = SortedMap::new();
-    let mut at_call: SortedMap<usize, u64> = SortedMap::new();
-    let mut writers: SortedMap<(GroupId, u64), usize> = SortedMap::new();
+    let mut floors: BTreeMap<GroupId, u64> = BTreeMap::new();
+    let mut at_call: BTreeMap<usize, u64> = BTreeMap::new();
+    let mut writers: BTreeMap<(GroupId, u64), usize> = BTreeMap::new();
     for (_, is_return, position) in events {
         let operation = &history.operations[position];
         let group = history.groups[operation.object.0];
@@ -65,8 +66,8 @@ fn check_reads(history: &History) -> Result<(), Violation> {
         }
     }
     events.sort_unstable();
-    let mut floors: SortedMap<(ObjectId, Slot), u64> = SortedMap::new();
-    let mut at_call: SortedMap<(usize, Slot), u64> = SortedMap::new();
+    let mut floors: BTreeMap<(ObjectId, Slot), u64> = BTreeMap::new();
+    let mut at_call: BTreeMap<(usize, Slot), u64> = BTreeMap::new();
     for (_, is_return, position) in events {
         let operation = &history.operations[position];
         for (slot, version) in read_versions(operation) {

@@ -3,8 +3,9 @@
 //!
 //! This follows what the tasks of one executor have told it.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use drey_core::executor::Waiter;
-use drey_core::sorted::{SortedMap, SortedSet};
 
 use super::{Violation, ensure};
 
@@ -24,14 +25,14 @@ pub(crate) type Queue = usize;
 /// The clients that one executor has told to wait.
 #[derive(Debug, Default)]
 pub(crate) struct Blocked {
-    waiters: SortedMap<Waiter, Waiting>,
+    waiters: BTreeMap<Waiter, Waiting>,
     now_ms: u64,
     /// The length of each list, after the running round's tasks so far.
-    lens: SortedMap<Queue, u64>,
+    lens: BTreeMap<Queue, u64>,
     /// The queues that have grown in this round, or whose waiters have left.
-    touched: SortedSet<Queue>,
+    touched: BTreeSet<Queue>,
     /// The readers of a stream that has grown in this round, while they waited.
-    readers: SortedSet<Waiter>,
+    readers: BTreeSet<Waiter>,
     violation: Option<Violation>,
 }
 

@@ -18,7 +18,6 @@ use std::sync::Arc;
 
 use drey_core::name::BucketName;
 use drey_core::operation::{Operation, Reply};
-use drey_core::sorted::{IndirectSort, SortedMap};
 use drey_core::system::{Members, SystemWrite};
 use drey_core::{Error, GroupId, Incarnation, NodeId, RequestId};
 
@@ -157,9 +156,9 @@ pub struct Clients {
     /// The clients of the workloads. They come after all other clients.
     workload_clients: Vec<WorkloadClient>,
     /// Requests of workload clients that wait for a session.
-    deferred: SortedMap<usize, Request>,
+    deferred: BTreeMap<usize, Request>,
     /// The clients that will read what they have just written: the object, and the host to ask.
-    rereads: SortedMap<usize, (ObjectId, usize)>,
+    rereads: BTreeMap<usize, (ObjectId, usize)>,
     /// All operations on objects, and their results.
     pub history: History,
     states: Vec<State>,
@@ -175,7 +174,7 @@ pub struct Clients {
     /// The hosts of the members.
     pub hosts: Vec<usize>,
     /// The incarnation of each member's disk.
-    incarnations: SortedMap<NodeId, Incarnation>,
+    incarnations: BTreeMap<NodeId, Incarnation>,
     /// The latest known list of members.
     pub members: Option<Arc<Members>>,
     /// Whether the last removal of a member was refused.
@@ -223,8 +222,8 @@ impl Clients {
             keyspace,
             workloads,
             workload_clients,
-            deferred: SortedMap::new(),
-            rereads: SortedMap::new(),
+            deferred: BTreeMap::new(),
+            rereads: BTreeMap::new(),
             history: History::default(),
             states: (0..clients).map(|_| State::Idle(0)).collect(),
             sessions: (0..clients).map(|_| Sessions::default()).collect(),
@@ -232,7 +231,7 @@ impl Clients {
             is_drawing: true,
             is_winding_down: false,
             hosts: (1..=plan.nodes).collect(),
-            incarnations: SortedMap::new(),
+            incarnations: BTreeMap::new(),
             members: None,
             removal_refused: false,
             refused_incarnations: Vec::new(),
@@ -323,7 +322,7 @@ impl Clients {
                 }
             }
         }
-        let mut datagrams: SortedMap<usize, Vec<u8>> = SortedMap::new();
+        let mut datagrams: BTreeMap<usize, Vec<u8>> = BTreeMap::new();
         for client in 0..self.states.len() {
             let asked = match self.states[client] {
                 State::Waiting { give_up_ms, .. } if now_ms >= give_up_ms || self.is_lost(client, shared) => {
@@ -423,7 +422,7 @@ impl Clients {
 fn floods_ms(plan: &Plan) -> Vec<u64> {
     let rng = &mut Rng::stream(plan.seed, "floods", 1);
     let mut floods_ms: Vec<u64> = (0..plan.clients.floods).map(|_| rng.between(3_000, plan.faults_ms)).collect();
-    floods_ms.indirect_sort_by(|one, other| other.cmp(one));
+    floods_ms.sort_by(|one, other| other.cmp(one));
     floods_ms
 }
 

@@ -2,8 +2,10 @@
 //! They repeat a write with the same id through any node until they know its outcome. The checkers
 //! see it as one operation. If it was applied twice, an old value would replace a newer one.
 
+use std::collections::BTreeMap;
+
+use drey_core::operation::keyspace::Refusal;
 use drey_core::operation::{Operation, Reply, WriteId};
-use drey_core::sorted::SortedMap;
 use drey_core::{Error, GroupId};
 
 // The name of earlier releases.
@@ -17,7 +19,7 @@ const KEYED_EVERY: u64 = 4;
 
 /// The sessions of one client, by group.
 #[derive(Default)]
-pub struct Sessions(SortedMap<GroupId, Session>);
+pub struct Sessions(BTreeMap<GroupId, Session>);
 
 struct Session {
     id: u64,
@@ -54,6 +56,10 @@ pub fn was_not_proposed(error: &Error) -> bool {
             | Error::Overloaded(_)
             | Error::QuotaExceeded(_)
             | Error::Refused(_)
+            | Error::FutureVersion(_)
+            | Error::NoHistory(_)
+            | Error::Importing(_)
+            | Error::Keyspace(Refusal::LeaseExists)
             | Error::SessionExpired
     )
 }
@@ -109,7 +115,15 @@ impl RetryableWrite {
         }
         // Another attempt would get the same reply: while a member runs an older version, the
         // cluster's format stays as it is.
-        let is_final = matches!(answer, Some(Err(Error::SessionExpired | Error::Refused(_))));
+        let is_final = matches!(
+            answer,
+            Some(Err(Error::SessionExpired
+                | Error::Refused(_)
+                | Error::FutureVersion(_)
+                | Error::NoHistory(_)
+                | Error::Importing(_)
+                | Error::Keyspace(Refusal::LeaseExists)))
+        );
         if self.attempts == ATTEMPTS_MAX || is_final {
             return Settled::Unknown;
         }

@@ -4,7 +4,7 @@
 //! much faster, so they overtake each other. A datagram is lost if its receiver is down when it
 //! arrives.
 
-use drey_core::sorted::{SortedMap, SortedSet};
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Datagram, Driver, Host, Net};
 use crate::plan::Plan;
@@ -35,9 +35,9 @@ struct Paths {
     now_ms: u64,
     /// The highest latency, by sender and receiver.
     latency_ms_max: Vec<Vec<u64>>,
-    cut: SortedSet<(usize, usize)>,
+    cut: BTreeSet<(usize, usize)>,
     /// For each receiver, the datagrams in transit, ordered by arrival time and then by a count.
-    in_transit: Vec<SortedMap<(u64, u64), Datagram>>,
+    in_transit: Vec<BTreeMap<(u64, u64), Datagram>>,
     count: u64,
 }
 
@@ -51,8 +51,8 @@ impl Queue {
         let paths = Paths {
             latency_ms_max: (0..count).map(|_| latencies()).collect(),
             now_ms: 0,
-            cut: SortedSet::new(),
-            in_transit: (0..count).map(|_| SortedMap::new()).collect(),
+            cut: BTreeSet::new(),
+            in_transit: (0..count).map(|_| BTreeMap::new()).collect(),
             count: 0,
             rng: Rng::stream(plan.seed, "queue", 1),
         };

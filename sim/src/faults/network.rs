@@ -5,8 +5,9 @@
 //! A delayed datagram waits on the receiver's side of the network. It arrives even if the sender or
 //! the receiver has restarted meanwhile.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use drey_core::sorted::SortedMap;
 
 use crate::driver::{Datagram, Net};
 use crate::faults::{Fault, Faults};
@@ -53,7 +54,7 @@ struct Path {
     /// The number of the next datagram to receive.
     next: u64,
     /// Datagrams that arrived before their turn, by number, with their times of arrival.
-    early: SortedMap<u64, (u64, Datagram)>,
+    early: BTreeMap<u64, (u64, Datagram)>,
 }
 
 /// The network.
@@ -65,7 +66,7 @@ pub struct Network {
     paths: Vec<Vec<Path>>,
     /// For each receiver, the delayed datagrams, ordered by the time at which they may be received
     /// and then by a count.
-    delayed: Vec<SortedMap<(u64, u64), Datagram>>,
+    delayed: Vec<BTreeMap<(u64, u64), Datagram>>,
     /// Whether datagrams between two hosts stay in order, as in a connection.
     pub in_order: bool,
     /// The number of delayed datagrams.
@@ -82,7 +83,7 @@ impl Network {
     /// Creates a network.
     pub fn new(rng: Rng, rates: NetworkPlan, hosts: usize) -> Network {
         let paths = (0..hosts).map(|_| (0..hosts).map(|_| Path::default()).collect()).collect();
-        let delayed = (0..hosts).map(|_| SortedMap::new()).collect();
+        let delayed = (0..hosts).map(|_| BTreeMap::new()).collect();
         Network {
             rng,
             rates,

@@ -1,9 +1,9 @@
 //! Decides when faults begin and end. They are drawn from the seed, and may overlap.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use drey_core::DiskSpace;
-use drey_core::sorted::SortedMap;
 
 use crate::faults::disk_space::{AMPLE, DiskSpaceSchedule};
 use crate::faults::network::CLIENTS;
@@ -53,7 +53,7 @@ pub struct FaultSchedule {
     disk_space: DiskSpaceSchedule,
     plan: Rc<Plan>,
     next_ms: u64,
-    scheduled: SortedMap<(u64, u64), Action>,
+    scheduled: BTreeMap<(u64, u64), Action>,
     count: u64,
 }
 
@@ -77,7 +77,7 @@ impl FaultSchedule {
             disk_space,
             plan,
             next_ms,
-            scheduled: SortedMap::new(),
+            scheduled: BTreeMap::new(),
             count: 0,
         }
     }

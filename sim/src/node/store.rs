@@ -2,6 +2,7 @@
 //! whatever the others have persisted. It can report an error, and some persists continue in the background.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +11,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::Bytes;
 use drey_core::ShardId;
 use drey_core::machine::outlines::header_len;
-use drey_core::sorted::SortedMap;
 use drey_core::store::outline::{Outline, VisitOutline};
 use drey_core::store::{MemoryStore, MemoryView, Read, Store, StoreError, WriteSet};
 
@@ -90,7 +90,7 @@ pub struct SharedStore {
 }
 
 /// The batches of each shard that a crash can lose: their numbers, and the writes that undo them.
-type Volatile = SortedMap<Option<ShardId>, Vec<(u64, WriteSet)>>;
+type Volatile = BTreeMap<Option<ShardId>, Vec<(u64, WriteSet)>>;
 
 /// A persist that one handle has begun.
 #[derive(Clone, Copy)]

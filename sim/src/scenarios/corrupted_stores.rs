@@ -5,7 +5,6 @@ use drey_core::GroupId;
 use drey_core::name::BucketName;
 use drey_core::operation::Operation;
 use drey_core::placement::group_of;
-use drey_core::sorted::IndirectSort;
 
 use super::PROGRESS_MS_MAX;
 use crate::checkers::Violation;
@@ -31,7 +30,7 @@ pub(super) fn corrupted_store(world: &mut World, plan: &Plan, hosts: &[usize]) -
     let rng = &mut Rng::stream(plan.seed, "trial", 1);
     let buckets = world.clients.borrow().keyspace.buckets.clone();
     let mut groups: Vec<GroupId> = buckets.iter().map(|bucket| group_of(bucket, plan.groups)).collect();
-    groups.indirect_sort();
+    groups.sort();
     groups.dedup();
     rng.shuffle(&mut groups);
     // Leaders may be hit, too. But only one replica of each group may differ, or no one could know

@@ -1,7 +1,6 @@
 //! A scenario in which a leader does not know that it was replaced, and is asked to read.
 
 use drey_core::placement::group_of;
-use drey_core::sorted::IndirectSort;
 
 use super::PROGRESS_MS_MAX;
 use crate::checkers::Violation;
@@ -24,7 +23,7 @@ pub(super) fn deposed_leader(world: &mut World, plan: &Plan, hosts: &[usize]) ->
     let votes = |host: &&usize| world.votes(**host);
     let (mut voters, read_replicas): (Vec<usize>, Vec<usize>) = hosts.iter().partition(votes);
     rng.shuffle(&mut voters);
-    voters.indirect_sort_by_key(|&host| host != leader);
+    voters.sort_by_key(|&host| host != leader);
     let (minority, majority) = voters.split_at((voters.len() - 1) / 2);
     if !minority.contains(&leader) {
         return Ok(());

@@ -1,8 +1,9 @@
 //! A scenario without faults or requests for a minute. Leadership must be spread evenly, and then
 //! stay where it is.
 
+use std::collections::BTreeMap;
+
 use drey_core::placement::{all_groups, shard_of};
-use drey_core::sorted::SortedMap;
 
 use crate::checkers::Violation;
 use crate::plan::Plan;
@@ -34,7 +35,7 @@ pub(super) fn idle_cluster(world: &mut World, plan: &Plan, hosts: &[usize]) -> R
     if shards.iter().any(|&count| count != shards[0]) {
         return Ok(());
     }
-    let mut led: SortedMap<_, usize> = SortedMap::new();
+    let mut led: BTreeMap<_, usize> = BTreeMap::new();
     for (group, (leader, _)) in all_groups(plan.groups).zip(&after) {
         *led.entry((shard_of(group, shards[0]), *leader)).or_default() += 1;
     }

@@ -1,7 +1,6 @@
 //! A scenario in which all members but one lose their stores.
 
 use drey_core::placement::all_groups;
-use drey_core::sorted::IndirectSort;
 
 use super::{PROGRESS_MS_MAX, add_puts};
 use crate::checkers::Violation;
@@ -22,7 +21,7 @@ pub(super) fn lost_stores(world: &mut World, plan: &Plan, hosts: &[usize]) -> Re
     let mut hosts = hosts.to_vec();
     rng.shuffle(&mut hosts);
     // The remaining member must be a voter, because read replicas cannot lead.
-    hosts.indirect_sort_by_key(|&host| !world.votes(host));
+    hosts.sort_by_key(|&host| !world.votes(host));
     let (survivor_host, lost_hosts) = (hosts[0], &hosts[1..]);
     let is_behind = rng.chance(500);
     if is_behind {

@@ -1,8 +1,9 @@
 //! A scenario in which a quorum is lost for good.
 
+use std::collections::BTreeMap;
+
 use drey_core::GroupId;
 use drey_core::placement::all_groups;
-use drey_core::sorted::SortedMap;
 
 use super::{PROGRESS_MS_MAX, add_puts};
 use crate::checkers::Violation;
@@ -102,8 +103,8 @@ fn versions(world: &World, objects: std::ops::Range<usize>) -> Vec<(GroupId, u64
     operations.filter_map(version).collect()
 }
 
-fn highest_versions(world: &World, objects: std::ops::Range<usize>) -> SortedMap<GroupId, u64> {
-    let mut highest = SortedMap::new();
+fn highest_versions(world: &World, objects: std::ops::Range<usize>) -> BTreeMap<GroupId, u64> {
+    let mut highest = BTreeMap::new();
     for (group, version) in versions(world, objects) {
         let known: &mut u64 = highest.entry(group).or_default();
         *known = version.max(*known);
@@ -111,8 +112,8 @@ fn highest_versions(world: &World, objects: std::ops::Range<usize>) -> SortedMap
     highest
 }
 
-fn lowest_versions(world: &World, objects: std::ops::Range<usize>) -> SortedMap<GroupId, u64> {
-    let mut lowest = SortedMap::new();
+fn lowest_versions(world: &World, objects: std::ops::Range<usize>) -> BTreeMap<GroupId, u64> {
+    let mut lowest = BTreeMap::new();
     for (group, version) in versions(world, objects) {
         let known = lowest.entry(group).or_insert(version);
         *known = version.min(*known);

@@ -1,8 +1,7 @@
 //! Summarizes the trace of a seed in one line, which two processes or two builds can compare.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
-
-use drey_core::sorted::SortedMap;
 
 use crate::driver::DriverKind;
 use crate::run::run;
@@ -17,7 +16,7 @@ pub fn of(seed: u64, driver: DriverKind) -> String {
 
 /// Returns the lines of several seeds, ordered by seed.
 pub fn of_all(seeds: Range<u64>, driver: DriverKind, threads: usize) -> Vec<String> {
-    let mut digests = SortedMap::new();
+    let mut digests = BTreeMap::new();
     pool::each(
         seeds,
         threads,

@@ -3,7 +3,6 @@
 
 use drey_core::mutation::Mutation;
 use drey_core::mutation::switch::set_mutation;
-use drey_core::sorted::IndirectSort;
 
 use crate::checkers::Violation;
 use crate::driver::DriverKind;
@@ -55,7 +54,7 @@ pub fn are_found(bugs: &[NumberedBug], seeds: &[u64], threads: usize) -> bool {
         outcomes.push((place as usize, outcome));
         true
     });
-    outcomes.indirect_sort_by_key(|(place, _)| *place);
+    outcomes.sort_by_key(|(place, _)| *place);
 
     println!("| # | planted bug | broken invariant | seed |\n| --- | --- | --- | --- |");
     let mut found = 0;

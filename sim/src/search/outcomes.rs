@@ -1,7 +1,8 @@
 //! The table of the seeds in which each kind of write was applied, and refused for each reason.
 
+use std::collections::BTreeMap;
+
 use drey_core::model::all_outcomes;
-use drey_core::sorted::SortedMap;
 
 use super::pool;
 use crate::driver::DriverKind;
@@ -17,7 +18,7 @@ const EXEMPT: &str = "Leave: Conflict";
 /// Runs seeds, and prints the table. Returns false if a seed fails, or if an outcome is too rare.
 pub fn are_frequent(seeds: std::ops::Range<u64>, threads: usize) -> bool {
     let needed = (seeds.end - seeds.start) / IN_ONE_OF;
-    let mut counts: SortedMap<String, (u64, u64)> = SortedMap::new();
+    let mut counts: BTreeMap<String, (u64, u64)> = BTreeMap::new();
     let mut passes = true;
     pool::each(
         seeds,

@@ -2,8 +2,6 @@
 //! invariant is still broken. Each removal changes the random choices that follow, so each step is
 //! tried with the random choices of several seeds.
 
-use drey_core::sorted::IndirectSort;
-
 use crate::driver::DriverKind;
 use crate::plan::Plan;
 use crate::plan::overrides::{Feature, Overrides};
@@ -172,7 +170,7 @@ impl Shrinker<'_> {
 
 fn with(without: &[Feature], more: &[Feature]) -> Vec<Feature> {
     let mut features = [without, more].concat();
-    features.indirect_sort();
+    features.sort();
     features
 }
 

@@ -1,10 +1,9 @@
 //! Totals of many runs: what they did, which faults they had, and what never happened in any of
 //! them.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
-
-use drey_core::sorted::SortedMap;
 
 use crate::driver::DriverKind;
 use crate::faults::{Fault, Faults};
@@ -57,7 +56,7 @@ pub struct Totals {
     /// The slowest recovery, and its seed.
     recovery_ms_max: (u64, u64),
     /// For each category and kind that occurred: the number of seeds, and one of them.
-    seen: SortedMap<(&'static str, &'static str), (u64, u64)>,
+    seen: BTreeMap<(&'static str, &'static str), (u64, u64)>,
     faults: Faults,
     runs_with: Vec<u64>,
     coverage: Coverage,

@@ -1,10 +1,10 @@
 //! HTML pages of a run that need no other file. The scripts in `page.html` and `replay.html` draw
 //! the data, which the pages contain as JSON.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use drey_core::GroupId;
-use drey_core::sorted::{IndirectSort, SortedMap};
 
 use super::{Event, EventKind, Filter, MessageId, Topic, table};
 use crate::run::Report;
@@ -99,22 +99,22 @@ fn choose(events: &[Event], until_ms: u64) -> (Vec<&Event>, String) {
 /// The data of a page as rows of numbers; -1 stands for none.
 #[derive(Default)]
 struct Drawing<'a> {
-    texts: SortedMap<&'a str, usize>,
+    texts: BTreeMap<&'a str, usize>,
     /// Time, host, group, topic, text.
     points: Vec<Vec<i64>>,
     /// Time, host, time of arrival, receiving host, group, topic, text.
     messages: Vec<Vec<i64>>,
     /// The row of each message in transit.
-    in_transit: SortedMap<MessageId, usize>,
+    in_transit: BTreeMap<MessageId, usize>,
     /// Host, start, end.
     up: Vec<Vec<i64>>,
     /// Host, group, start, end, text.
     leads: Vec<Vec<i64>>,
     /// Sending host, receiving host, start, end.
     cuts: Vec<Vec<i64>>,
-    up_since: SortedMap<usize, u64>,
-    leads_since: SortedMap<(usize, i64), (u64, usize)>,
-    cut_since: SortedMap<(usize, usize), (u64, u32)>,
+    up_since: BTreeMap<usize, u64>,
+    leads_since: BTreeMap<(usize, i64), (u64, usize)>,
+    cut_since: BTreeMap<(usize, usize), (u64, u32)>,
 }
 
 impl<'a> Drawing<'a> {
@@ -205,7 +205,7 @@ impl<'a> Drawing<'a> {
         self.cuts
             .extend(cut.iter().map(|(path, (since_ms, _))| numbers([path.0 as u64, path.1 as u64, *since_ms, end_ms])));
         // The page searches the messages by time.
-        self.messages.indirect_sort();
+        self.messages.sort();
     }
 }
 

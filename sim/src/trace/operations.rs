@@ -1,6 +1,8 @@
 //! Counts the operations inside requests, and the kinds of replies. The lists come from core, so that
 //! a new kind is reported as missing until a workload has it.
 
+use std::collections::BTreeMap;
+
 use drey_core::Error;
 use drey_core::codec::Variants;
 use drey_core::collection::Kind;
@@ -10,7 +12,6 @@ use drey_core::operation::{
     BatchOp, Branch, ChangeKind, Comparison, Condition, Moment, Operand, ReadOp, Relation, Reply, Transaction,
     TransactionOp, TransactionResult, Write,
 };
-use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::Committed;
 use drey_core::system::SystemWrite;
 
@@ -76,7 +77,7 @@ categories! {
 
 /// The counts, by category and kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Operations(SortedMap<(&'static str, &'static str), u64>);
+pub(super) struct Operations(BTreeMap<(&'static str, &'static str), u64>);
 
 impl Operations {
     fn count<T: Category>(&mut self, value: &T) {

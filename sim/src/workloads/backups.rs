@@ -7,6 +7,8 @@
 //! has exactly these keys, with higher versions, and they expire when the archived ones would
 //! have.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use drey_core::archive::{
     ArchivedBucket, Reader, Record, Source, Writer, last_possible_version, restoring_batches, unfinished_names,
@@ -14,7 +16,6 @@ use drey_core::archive::{
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
-use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, Version};
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
@@ -153,7 +154,7 @@ impl Backups {
 
     fn compare(&self, archive: &Archive, found: &[Entry], now_ms: u64) -> Result<(), Violation> {
         let differs = |seen: String| Err(Violation::new(INVARIANT, seen));
-        let archived: SortedMap<Bytes, Entry> =
+        let archived: BTreeMap<Bytes, Entry> =
             read(archive)?.into_iter().map(|entry| (entry.key.clone(), entry)).collect();
         let lasting = archived.values().filter(|entry| entry.ttl_ms.is_none()).count();
         let found_lasting = found.iter().filter(|entry| entry.ttl_ms.is_none()).count();

@@ -7,11 +7,12 @@
 //! may still take effect. The client then abandons the token, and whoever finds it later deletes
 //! it.
 
+use std::collections::BTreeSet;
+
 use drey_core::GroupId;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Condition, Entry, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
-use drey_core::sorted::SortedSet;
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::{Violation, locks};
@@ -93,9 +94,9 @@ pub struct Locks {
     keys: Vec<(BucketName, Key)>,
     states: Vec<State>,
     tokens: u64,
-    given_up: SortedSet<u64>,
+    given_up: BTreeSet<u64>,
     /// After the faults: the clients that have not held a lock since.
-    unserved: Option<SortedSet<usize>>,
+    unserved: Option<BTreeSet<usize>>,
     /// Who held which lock, and when.
     pub holds: Vec<Hold>,
     /// The final token of each lock, or none, once it is known.
@@ -112,7 +113,7 @@ impl Locks {
             groups: plan.groups,
             states: vec![State::Idle; plan.workloads.locks],
             tokens: 0,
-            given_up: SortedSet::new(),
+            given_up: BTreeSet::new(),
             unserved: None,
             holds: Vec::new(),
             last: vec![None; LOCKS],

@@ -6,11 +6,12 @@
 //! If the outcome of a write is unknown, the owner knows nothing about its key or bucket any more,
 //! and uses another one instead.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Entry, OpResult, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
-use drey_core::sorted::SortedMap;
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
 use crate::checkers::Violation;
@@ -45,7 +46,7 @@ struct Owner {
     /// The number of names so far.
     names: usize,
     /// The existing keys by name.
-    known: SortedMap<usize, KeyState>,
+    known: BTreeMap<usize, KeyState>,
     asked: Option<(Step, u64)>,
 }
 
@@ -221,7 +222,7 @@ impl Owner {
             made: None,
             keys: [0; KEYS],
             names: 0,
-            known: SortedMap::new(),
+            known: BTreeMap::new(),
             asked: None,
         };
         owner.move_out(client);
@@ -357,7 +358,7 @@ impl Workload for OwnedBuckets {
                 owner.made = Some(*default_ms);
             }
             (Step::Drop, Answer::Reply(Reply::Dropped { existed: true })) => {
-                (owner.made, owner.known) = (None, SortedMap::new());
+                (owner.made, owner.known) = (None, BTreeMap::new());
             }
             (Step::Clear, Answer::Reply(Reply::DeleteRange { more: false, .. })) => owner.known.clear(),
             (Step::Put(key, value), Answer::Reply(Reply::Put { applied: true, version, .. })) => {

@@ -5,6 +5,8 @@
 //! Each element is taken once, and those of one list in their order. After the faults, the consumers
 //! empty the lists, also those of a full bucket.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::{Buf, Bytes};
 use drey_core::collection::operation::Returned;
 use drey_core::collection::stream::Id;
@@ -12,7 +14,6 @@ use drey_core::collection::{Collection, Kind};
 use drey_core::executor::{Overlay, Task, TaskView, ViewPages, Waiter};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{BatchOp, Command, Condition, Operation, Reply, Write};
-use drey_core::sorted::{SortedMap, SortedSet};
 
 use super::collections::operations::{self, IS_INDEXED};
 use super::programs::{Program, Stop, Verb, difference, key, within_plan};
@@ -145,13 +146,13 @@ pub(super) struct Queues {
     operations: u32,
     max_bytes: Option<u64>,
     /// The elements that may have been pushed, with the events at which that began and was acknowledged.
-    pushed: SortedMap<u64, (u64, Option<u64>)>,
+    pushed: BTreeMap<u64, (u64, Option<u64>)>,
     /// The events at which the pop of each element began and was answered.
-    taken: SortedMap<u64, (u64, u64)>,
+    taken: BTreeMap<u64, (u64, u64)>,
     unknown_pops: usize,
     count: u64,
     /// After the faults: the clients that are not done. A consumer is done when it finds both lists empty.
-    unserved: Option<SortedSet<usize>>,
+    unserved: Option<BTreeSet<usize>>,
 }
 
 impl Queues {
@@ -166,8 +167,8 @@ impl Queues {
             has_bucket: false,
             states: Default::default(),
             called: [0; CLIENTS],
-            pushed: SortedMap::new(),
-            taken: SortedMap::new(),
+            pushed: BTreeMap::new(),
+            taken: BTreeMap::new(),
             unknown_pops: 0,
             count: 0,
             unserved: None,

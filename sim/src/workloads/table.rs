@@ -8,12 +8,13 @@
 //! has its view, and then the client begins another one. Sometimes the client itself ends a scan,
 //! which then must not continue.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use drey_core::limits::VIEW_IDLE_MS_MAX;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Operation, Page, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
-use drey_core::sorted::{IndirectSort, SortedSet};
 use drey_core::{Error, GroupId, NodeId, ViewId};
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};
@@ -94,11 +95,11 @@ pub struct Table {
     filled: Vec<bool>,
     values: ValueId,
     /// The views so far, with the node of each. A number is never used twice, even after a restart.
-    views: SortedSet<(NodeId, u64)>,
+    views: BTreeSet<(NodeId, u64)>,
     /// All writes and scans, as operations on one object.
     pub history: History,
     /// The positions of scans without values.
-    keys_only: SortedSet<usize>,
+    keys_only: BTreeSet<usize>,
     /// The number of complete scans.
     pub scans: usize,
 }
@@ -123,9 +124,9 @@ impl Table {
             states,
             filled: vec![false; ROWS],
             values: 0,
-            views: SortedSet::new(),
+            views: BTreeSet::new(),
             history,
-            keys_only: SortedSet::new(),
+            keys_only: BTreeSet::new(),
             scans: 0,
         }
     }
@@ -134,7 +135,7 @@ impl Table {
         let mut rows: Vec<Slot> = (0..ROWS).filter(|&row| !self.filled[row]).take(FILLED_AT_A_TIME).collect();
         if rows.is_empty() {
             rows = (0..self.rng.between(1, WRITTEN_MAX)).map(|_| self.rng.below(ROWS as u64) as usize).collect();
-            rows.indirect_sort();
+            rows.sort();
             rows.dedup();
         }
         let fills = rows.len() > WRITTEN_MAX as usize;

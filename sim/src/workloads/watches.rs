@@ -5,12 +5,13 @@
 //! The changes up to the version of a scan must turn the copy into what the scan shows. All nodes
 //! must report the same changes of a version. A node that lacks some changes must say so.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use drey_core::collection::Summary;
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{Change, ChangeKind, Changes, ChangesRead, Entry, Operation, Page, ReadMode, ReadOp, Reply};
 use drey_core::placement::group_of;
-use drey_core::sorted::SortedMap;
 use drey_core::{Error, GroupId, Version};
 
 use super::{
@@ -36,7 +37,7 @@ pub struct Watches {
     others: Vec<BucketName>,
     watchers: Vec<Watcher>,
     /// The changes of each version that a watcher of a whole bucket has received.
-    reported: SortedMap<(BucketName, Version), Vec<Reported>>,
+    reported: BTreeMap<(BucketName, Version), Vec<Reported>>,
 }
 
 /// The key of a change, and its new value.
@@ -48,7 +49,7 @@ struct Watcher {
     range: KeyRange,
     /// The host that it asks.
     host: usize,
-    copy: SortedMap<Bytes, Entry>,
+    copy: BTreeMap<Bytes, Entry>,
     /// The first version that the copy lacks. None: there is no copy.
     next: Option<Version>,
     /// A scan to which the copy will be compared once it has the same version.
@@ -71,7 +72,7 @@ impl Watches {
                 .chain(plan.mix().collections.then(collections::bucket))
                 .collect(),
             watchers: Vec::new(),
-            reported: SortedMap::new(),
+            reported: BTreeMap::new(),
         };
         workload.watchers = (0..plan.workloads.watches).map(|_| workload.start(keyspace)).collect();
         workload
@@ -92,7 +93,7 @@ impl Watches {
             bucket,
             range: range.expect("a good prefix"),
             host: self.rng.between(1, self.nodes as u64) as usize,
-            copy: SortedMap::new(),
+            copy: BTreeMap::new(),
             next: None,
             scanned: None,
             is_scanning: false,

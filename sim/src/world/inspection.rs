@@ -5,7 +5,6 @@ use std::cell::Ref;
 use std::sync::Arc;
 
 use drey_core::placement::all_groups;
-use drey_core::sorted::IndirectSort;
 use drey_core::system::{Members, Vote};
 use drey_core::wire::format::FORMAT_WITH_READ_REPLICAS;
 use drey_core::{GroupId, LogIndex, NodeId};
@@ -103,7 +102,7 @@ impl World {
             return false;
         }
         let mut members: Vec<NodeId> = self.nodes.iter().filter_map(|node| Some(node.borrow().member()?.id)).collect();
-        members.indirect_sort();
+        members.sort();
         let voters = self.voters();
         let replicas: Vec<NodeId> = members.iter().copied().filter(|member| !voters.contains(member)).collect();
         let never_votes = |id| {

@@ -1,8 +1,9 @@
 //! Carries out the operator's membership changes: nodes that join, members that leave, and lost
 //! disks.
 
+use std::collections::BTreeSet;
+
 use drey_core::operation::{Command, Operation};
-use drey_core::sorted::SortedSet;
 use drey_core::system::{SystemWrite, Vote};
 use drey_core::{GroupId, Incarnation, NodeId};
 
@@ -173,7 +174,7 @@ impl World {
     /// states.
     pub fn agrees(&self, group: GroupId) -> bool {
         let nodes = self.nodes.iter().map(|node| node.borrow());
-        let states: SortedSet<_> = nodes.filter_map(|node| Some(node.process.as_ref()?.state(group))).collect();
+        let states: BTreeSet<_> = nodes.filter_map(|node| Some(node.process.as_ref()?.state(group))).collect();
         states.len() == 1
     }
 

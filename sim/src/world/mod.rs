@@ -9,10 +9,10 @@ mod scenario_faults;
 pub mod shared;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
-use drey_core::sorted::SortedMap;
 use drey_core::{DiskSpace, GroupId, NodeId};
 
 use crate::backups::Backups;
@@ -66,7 +66,7 @@ pub struct World {
     operator: Operator,
     pub(crate) backups: Option<Backups>,
     /// For each path from one host to another: the number of faults that cut it now.
-    cuts: SortedMap<(usize, usize), u32>,
+    cuts: BTreeMap<(usize, usize), u32>,
     /// Whether faults happen.
     has_faults: Rc<Cell<bool>>,
     /// The cluster's epoch: how often it was recovered from a lost quorum.
@@ -101,7 +101,7 @@ impl World {
             targeted_faults: TargetedFaults::new(&plan),
             round_faults: round_faults::RoundFaults::new(&plan),
             link_faults: link_faults::LinkFaults::new(&plan),
-            cuts: SortedMap::new(),
+            cuts: BTreeMap::new(),
             has_faults: Rc::new(Cell::new(true)),
             epoch: 0,
             plan,

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use drey_core::placement::SYSTEM_GROUP;
-use drey_core::sorted::SortedSet;
 use drey_core::{DiskSpace, GroupId, NodeId};
 
 use crate::checkers::clock_offsets::ClockOffsets;
@@ -44,7 +43,7 @@ pub struct Shared {
     pub coverage: Coverage,
     /// Hosts whose disks are short of space, and until when a disk that has space again may still
     /// be considered short.
-    short_of_space: (SortedSet<usize>, u64),
+    short_of_space: (BTreeSet<usize>, u64),
     /// Replicas in whose store a value was corrupted.
     pub corrupted: Corruptions,
     /// Replicas that have learned that their state is wrong.
@@ -54,7 +53,7 @@ pub struct Shared {
     /// Joined members that were once in the configuration of the system group.
     arrived: BTreeSet<NodeId>,
     /// All voters that each group ever had, and those that were promoted in this tick.
-    voters: SortedSet<(GroupId, NodeId)>,
+    voters: BTreeSet<(GroupId, NodeId)>,
     /// See `voters`.
     pub promoted: Vec<(GroupId, NodeId)>,
     /// Whether a group was left with a single voter in this step.
@@ -87,12 +86,12 @@ impl Shared {
             network,
             exchange: Exchange::default(),
             coverage: Coverage::default(),
-            short_of_space: (SortedSet::new(), 0),
+            short_of_space: (BTreeSet::new(), 0),
             corrupted: Corruptions::default(),
             healing: BTreeSet::new(),
             offered: BTreeSet::new(),
             arrived: BTreeSet::new(),
-            voters: SortedSet::new(),
+            voters: BTreeSet::new(),
             promoted: Vec::new(),
             is_voter_alone: false,
             timed_out_wrongly: BTreeSet::new(),

@@ -6,7 +6,6 @@ use super::status::CallError;
 use http::header::AUTHORIZATION;
 
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
-const STATUS: &str = "/drey.v1.Cluster/Status";
 const SERVING: i32 = 1;
 
 /// The ids of a cluster: the fields of drey's `StatusResponse` that have them.
@@ -14,7 +13,6 @@ const SERVING: i32 = 1;
 pub(crate) struct ClusterIds {
     #[prost(string, tag = "3")]
     founding: String,
-    /// Older versions do not send it.
     #[prost(string, optional, tag = "22")]
     unique: Option<String>,
 }
@@ -32,17 +30,11 @@ struct HealthResponse {
 }
 
 impl ClusterIds {
-    /// Returns whether a connection reaches this cluster. The node gets no token, unless both it
-    /// and the cluster run an older version, which tells its id only for one.
+    /// Returns whether a connection reaches this cluster. The node gets no token.
     pub(super) async fn answers_on(&self, connection: &mut Connection, link: &Link) -> Result<bool, CallError> {
         let mut health = link.request(HEALTH);
         health.headers_mut().remove(AUTHORIZATION);
         let service = format!("drey.cluster/{}", self.unique.as_ref().unwrap_or(&self.founding));
-        match connection.ask::<HealthResponse>(health, &HealthRequest { service }).await {
-            Err(CallError::Status { .. }) if self.unique.is_none() => {
-                Ok(connection.ask::<ClusterIds>(link.request(STATUS), &()).await? == *self)
-            }
-            answer => Ok(answer?.status == SERVING),
-        }
+        Ok(connection.ask::<HealthResponse>(health, &HealthRequest { service }).await?.status == SERVING)
     }
 }

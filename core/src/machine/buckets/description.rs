@@ -1,5 +1,7 @@
 //! Describes all aspects of buckets at once, for clients, findings and backups.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::{Aspect, Buckets};
@@ -11,7 +13,6 @@ use crate::name::BucketName;
 use crate::operation::BucketInfo;
 use crate::operation::bucket_state::BucketState;
 use crate::operation::replication::{ETCD, Import, ImportInfo};
-use crate::sorted::SortedSet;
 use crate::store::Read;
 
 impl Machine {
@@ -33,7 +34,7 @@ impl Catalog {
     pub(crate) fn notable_states(&self, reader: &dyn Read, clock_ms: u64) -> Result<Vec<BucketState>, Failure> {
         let bounded = self.buckets.records.iter().filter(|(_, it)| it.max_bytes.is_some()).map(|(name, _)| name);
         let with_aspects = Aspect::DEPENDENT.into_iter().flat_map(|aspect| self.buckets.with(aspect));
-        let names: SortedSet<&BucketName> = bounded.chain(with_aspects).collect();
+        let names: BTreeSet<&BucketName> = bounded.chain(with_aspects).collect();
         let describe = |name: &BucketName| {
             let mut state = self.state_of(reader, name, clock_ms)?;
             state.import.iter_mut().for_each(|info| info.import.progress.clear());

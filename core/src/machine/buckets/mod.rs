@@ -10,7 +10,7 @@ mod description;
 mod lifecycle;
 pub(super) mod tallies;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
@@ -30,7 +30,6 @@ use super::record::{Bucket, damaged};
 use crate::codec::{Codec, DecodeError};
 use crate::name::BucketName;
 use crate::operation::replication::Import;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Read, StoreError};
 
 /// A kind of state that a bucket can have.
@@ -53,8 +52,8 @@ pub(crate) struct Buckets {
     pub(super) records: Arc<BTreeMap<BucketName, Bucket>>,
     pub(super) histories: Arc<Histories>,
     /// The functions themselves are only in the store.
-    pub(super) with_functions: Arc<SortedSet<BucketName>>,
-    pub(super) protected: Arc<SortedMap<BucketName, Protection>>,
+    pub(super) with_functions: Arc<BTreeSet<BucketName>>,
+    pub(super) protected: Arc<BTreeMap<BucketName, Protection>>,
     pub(super) policies: Arc<Policies>,
     pub(super) imports: Arc<Imports>,
 }

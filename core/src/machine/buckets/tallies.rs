@@ -5,6 +5,7 @@
 //! about as much as another scan, unless somebody has counted again meanwhile. So a bucket that nobody counts pays
 //! nothing. Tallies are not replicated, and no reply to a write depends on them.
 
+use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +20,6 @@ use crate::machine::outlines::KeyOutline;
 use crate::machine::read::Catalog;
 use crate::name::{BucketName, KeyRange};
 use crate::operation::BucketInfo;
-use crate::sorted::SortedMap;
 use crate::store::{Read, StoreError, WriteSet};
 use crate::types::{LogIndex, Version};
 
@@ -36,13 +36,13 @@ const EXPIRED_KEYS_MAX: usize = 1_024;
 #[derive(Clone, Debug, Default)]
 pub(in crate::machine) struct Tallies {
     shared: Arc<Shared>,
-    followed: SortedMap<Version, Growth>,
+    followed: BTreeMap<Version, Growth>,
 }
 
 /// What the scans of all views have found.
 #[derive(Debug, Default)]
 struct Shared {
-    counted: Mutex<SortedMap<Version, Counted>>,
+    counted: Mutex<BTreeMap<Version, Counted>>,
     /// Whether `counted` has any bucket. Most writes only look at this.
     has_any: AtomicBool,
 }
@@ -64,11 +64,11 @@ struct Counted {
 }
 
 impl Tallies {
-    fn counted(&self) -> MutexGuard<'_, SortedMap<Version, Counted>> {
+    fn counted(&self) -> MutexGuard<'_, BTreeMap<Version, Counted>> {
         self.shared.counted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut SortedMap<Version, Counted>) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut BTreeMap<Version, Counted>) -> T) -> T {
         let mut counted = self.counted();
         let result = change(&mut counted);
         self.shared.has_any.store(!counted.is_empty(), Relaxed);

@@ -11,7 +11,7 @@
 //! The deletions are only in memory, and differ between replicas. So only tasks may read them, never a
 //! write that is being applied.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -24,7 +24,6 @@ use crate::machine::rounds::links::Link;
 use crate::mutation::ExtraMutation;
 use crate::name::BucketName;
 use crate::operation::{Command, Reply, Write};
-use crate::sorted::SortedMap;
 use crate::types::{LogIndex, Term, Version};
 
 /// The length of each list of deletions.
@@ -72,12 +71,12 @@ impl Boundary {
 #[derive(Clone, Debug, Default)]
 pub(in crate::machine) struct LastRounds {
     loaded_at: LogIndex,
-    by_data_version: SortedMap<Version, Boundary>,
+    by_data_version: BTreeMap<Version, Boundary>,
 }
 
 impl LastRounds {
     pub(in crate::machine) fn after(loaded_at: LogIndex) -> LastRounds {
-        LastRounds { loaded_at, by_data_version: SortedMap::new() }
+        LastRounds { loaded_at, by_data_version: BTreeMap::new() }
     }
 
     /// Returns the place of a deletion that is applied now.

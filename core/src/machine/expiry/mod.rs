@@ -15,6 +15,7 @@
 
 pub(crate) mod due_reads;
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
@@ -30,7 +31,6 @@ use crate::machine::outlines::KeyOutline;
 use crate::name::BucketName;
 use crate::operation::Command;
 use crate::operation::key_uses::UsesKeys;
-use crate::sorted::SortedMap;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 use crate::wire::format::{FORMAT_WITH_STEP_BYTES, corrections};
@@ -59,7 +59,7 @@ impl Applier<'_> {
         let mut hashes = DueHashes::new();
         let clock_ms = self.machine.meta.stamp.clock_ms;
         let group_version = self.next_version();
-        let mut versions = SortedMap::new();
+        let mut versions = BTreeMap::new();
         let mut left = limit;
         let mut left_bytes = if self.format >= FORMAT_WITH_STEP_BYTES { STEP_BYTES_MAX } else { usize::MAX };
         for (data_version, from_ms) in self.machine.due.until(clock_ms) {
@@ -124,7 +124,7 @@ impl Applier<'_> {
     fn remove_named_keys(
         &mut self,
         mut commands: EntryCommands,
-        mut versions: SortedMap<Version, Version>,
+        mut versions: BTreeMap<Version, Version>,
         group_version: Version,
     ) -> Result<(), StoreError> {
         while let Some(command) = commands.next_command() {

@@ -5,7 +5,7 @@
 //! changes. Then, and when the memory is used up, watchers of older versions learn that changes are
 //! missing.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem::size_of;
 use std::num::NonZeroU64;
 
@@ -17,7 +17,6 @@ use crate::machine::entry::Stamp;
 use crate::machine::record::{Lineage, StoredRecord, ValueRecord};
 use crate::name::BucketName;
 use crate::operation::{Content, Written};
-use crate::sorted::SortedMap;
 use crate::types::Version;
 
 /// How many changes keep their previous values after a watcher has asked for them.
@@ -34,7 +33,7 @@ pub(crate) struct RecentChanges {
     unknown_until: Version,
     /// The last forgotten change of each bucket. Without it, a bucket that seldom changes would
     /// lose its watchers because of the others.
-    forgotten: SortedMap<BucketName, Version>,
+    forgotten: BTreeMap<BucketName, Version>,
     /// For how many further changes the previous values are kept.
     previous_wanted: u32,
 }

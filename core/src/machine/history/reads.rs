@@ -1,5 +1,6 @@
 //! The reads of a history that have a single reply.
 
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use super::records::{HistoryKeys, Kind};
@@ -14,7 +15,6 @@ use crate::machine::keys::Generation;
 use crate::machine::read::{Wanted, read_entries};
 use crate::name::{BucketName, Key};
 use crate::operation::{ChangeKind, Changes, ChangesRead, HistoryInfo, KeyHistory, KeyVersion, Moment, Reply};
-use crate::sorted::SortedMap;
 use crate::store::{Read, StoreError};
 use crate::types::Version;
 
@@ -103,7 +103,7 @@ impl Catalog {
 
 impl History {
     /// `sizes` has the known sizes of data versions.
-    pub(in crate::machine) fn describe(&self, walls_ahead_ms: i64, sizes: &SortedMap<Version, u64>) -> HistoryInfo {
+    pub(in crate::machine) fn describe(&self, walls_ahead_ms: i64, sizes: &BTreeMap<Version, u64>) -> HistoryInfo {
         let emptied_bytes = self.former_data_versions().filter_map(|data_version| sizes.get(&data_version)).sum();
         HistoryInfo {
             keep_ms: self.keep_ms,

@@ -2,6 +2,7 @@
 //!
 //! What a faulty peer's snapshot could break is only asserted in tests, since it must end no node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,7 +19,6 @@ use crate::machine::applier::{Applier, NewValue, TargetBucket};
 use crate::machine::feed::{RecentChange, RecentKind};
 use crate::machine::record::{Lineage, StoredRecord};
 use crate::name::BucketName;
-use crate::sorted::SortedMap;
 use crate::store::{StoreError, WriteSet};
 use crate::types::Version;
 use crate::wire::format::corrections;
@@ -30,7 +30,7 @@ const LISTED_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(in crate::machine) struct Recorder {
     /// Each history that has changed in any way.
-    changed: SortedMap<BucketName, Unwritten>,
+    changed: BTreeMap<BucketName, Unwritten>,
     /// The size of the entry.
     entry_bytes: usize,
     /// The number of its changes.

@@ -1,18 +1,19 @@
 //! Which histories of a group have work for an entry, so that no entry visits the idle ones.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use super::{Histories, History};
 use crate::name::BucketName;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::types::Term;
 
 /// An index of the histories. It follows from their records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::machine) struct Schedule {
-    listed: SortedMap<BucketName, Due>,
-    compactions: SortedSet<(u64, BucketName)>,
-    leases: SortedSet<(u64, BucketName)>,
+    listed: BTreeMap<BucketName, Due>,
+    compactions: BTreeSet<(u64, BucketName)>,
+    leases: BTreeSet<(u64, BucketName)>,
     /// The keyspaces with leases, by the term in which these last ran.
-    terms: SortedSet<(Term, BucketName)>,
+    terms: BTreeSet<(Term, BucketName)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,7 +58,7 @@ impl Schedule {
 
     /// Returns when the next compaction or lease is due.
     pub(in crate::machine) fn first_ms(&self) -> Option<u64> {
-        [&self.compactions, &self.leases].into_iter().filter_map(SortedSet::first).map(|(due_ms, _)| *due_ms).min()
+        [&self.compactions, &self.leases].into_iter().filter_map(BTreeSet::first).map(|(due_ms, _)| *due_ms).min()
     }
 
     /// Returns when the next lease is due.
@@ -71,7 +72,7 @@ impl Schedule {
     }
 
     /// Returns the keyspaces whose leases are due or have not run in this term, in the order of their times.
-    pub(in crate::machine) fn due_leases(&self, clock_ms: u64, term: Term) -> SortedSet<(u64, BucketName)> {
+    pub(in crate::machine) fn due_leases(&self, clock_ms: u64, term: Term) -> BTreeSet<(u64, BucketName)> {
         let due = self.leases.iter().take_while(|(due_ms, _)| *due_ms <= clock_ms).cloned();
         let earlier = self.terms.iter().take_while(|(other, _)| *other < term);
         let later = self.terms.iter().rev().take_while(|(other, _)| *other > term);
@@ -81,7 +82,7 @@ impl Schedule {
     }
 }
 
-fn move_in<T: Copy + Ord>(index: &mut SortedSet<(T, BucketName)>, name: &BucketName, old: Option<T>, new: Option<T>) {
+fn move_in<T: Copy + Ord>(index: &mut BTreeSet<(T, BucketName)>, name: &BucketName, old: Option<T>, new: Option<T>) {
     if old != new {
         old.into_iter().for_each(|old| _ = index.remove(&(old, name.clone())));
         index.extend(new.map(|new| (new, name.clone())));

@@ -1,5 +1,6 @@
 //! Changes the maximum size, the default time to live and the eviction policy of a bucket.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -11,7 +12,6 @@ use crate::machine::applier::{Applier, Outcome};
 use crate::machine::state::Machine;
 use crate::name::BucketName;
 use crate::operation::{Entry, Reply};
-use crate::sorted::SortedMap;
 
 /// New settings of a bucket. None keeps a setting, and `Some(None)` removes a limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -42,7 +42,7 @@ pub struct Policy {
     pub(super) resume_key: Bytes,
 }
 
-pub(in crate::machine) type Policies = SortedMap<BucketName, Policy>;
+pub(in crate::machine) type Policies = BTreeMap<BucketName, Policy>;
 
 codec! { struct LimitsChange { default_ttl_ms, max_bytes, evicts, had_default_ttl } }
 codec! { struct Policy { evicts, had_default_ttl, evicted_keys, step, resume_ms, resume_key } }

@@ -4,7 +4,7 @@
 //! Sizes are not replicated: each replica counts for itself. A write to such a bucket costs one
 //! more read for each changed key, to know the size of the old value.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
@@ -19,7 +19,6 @@ use crate::machine::record::{Bucket, damaged};
 use crate::name::{BucketName, KeyRange};
 use crate::operation::Command;
 use crate::operation::needs::SpaceNeeded;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Outline, Read, StoreError, WriteSet};
 use crate::types::Version;
 
@@ -44,7 +43,7 @@ pub struct BucketBound {
 /// The sizes of the buckets that have a bound, by data version.
 #[derive(Clone, Debug, Default)]
 pub(in crate::machine) struct Sizes {
-    by_bucket: SortedMap<Version, Size>,
+    by_bucket: BTreeMap<Version, Size>,
 }
 
 /// The size of a bucket's keys and values. Expired keys count until they are removed.
@@ -66,7 +65,7 @@ impl Size {
 
 impl Machine {
     /// Returns the data versions whose sizes count against a bound.
-    pub(in crate::machine) fn bounded_data_versions(&self) -> SortedSet<Version> {
+    pub(in crate::machine) fn bounded_data_versions(&self) -> BTreeSet<Version> {
         let bounded = self.buckets.records.iter().filter(|(_, bucket)| bucket.max_bytes.is_some());
         bounded.flat_map(|(name, bucket)| self.data_versions(name, bucket)).collect()
     }
@@ -136,7 +135,7 @@ impl Machine {
 
 impl Sizes {
     /// Returns the sizes for a state of which nothing is counted yet.
-    pub(in crate::machine) fn uncounted(data_versions: SortedSet<Version>, generation: Generation) -> Sizes {
+    pub(in crate::machine) fn uncounted(data_versions: BTreeSet<Version>, generation: Generation) -> Sizes {
         let size = |data_version| {
             (data_version, Size { next: Some(generation.data(data_version).key(&[])), ..Size::default() })
         };
@@ -155,7 +154,7 @@ impl Sizes {
     }
 
     /// Returns the sizes above which the reserves of workers begin.
-    pub(in crate::machine) fn reserves(&self) -> SortedMap<Version, u64> {
+    pub(in crate::machine) fn reserves(&self) -> BTreeMap<Version, u64> {
         self.by_bucket.iter().map(|(version, size)| (*version, size.accepted_bytes.unwrap_or(size.bytes))).collect()
     }
 
@@ -178,7 +177,7 @@ impl Sizes {
     }
 
     /// Returns whether these are the sizes of exactly those data versions.
-    pub(in crate::machine) fn are_of(&self, data_versions: &SortedSet<Version>) -> bool {
+    pub(in crate::machine) fn are_of(&self, data_versions: &BTreeSet<Version>) -> bool {
         self.by_bucket.keys().eq(data_versions)
     }
 
@@ -250,7 +249,7 @@ impl Sizes {
     }
 
     /// Returns the sizes that are fully counted, by data version.
-    pub(in crate::machine) fn counted(&self) -> SortedMap<Version, u64> {
+    pub(in crate::machine) fn counted(&self) -> BTreeMap<Version, u64> {
         let counted = self.by_bucket.iter().filter(|(_, size)| size.next.is_none());
         counted.map(|(data_version, size)| (*data_version, size.bytes)).collect()
     }

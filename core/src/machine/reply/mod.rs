@@ -28,6 +28,7 @@ use crate::limits::{BUCKETS_PER_GROUP_MAX, ERROR_TEXT_BYTES_MAX, GET_MANY_KEYS_M
 use crate::machine::fields::{put_bucket_info, put_optional, take_bucket_info, take_count, take_optional};
 use crate::machine::reply::entries::{put_entry, put_plain_entry, take_entry};
 use crate::machine::writes::{decode_reply, encode_reply};
+use crate::operation::keyspace::Refusal;
 use crate::operation::{BucketInfo, Entry, Page, ReadOp, Reply};
 use crate::types::{Version, ViewId};
 
@@ -240,8 +241,13 @@ fn put_error(error: &Error, out: &mut Vec<u8>) {
         Error::QuotaExceeded(text) => (9, text),
         Error::DeadlineExceeded => (10, ""),
         Error::Compacted(text) => (11, text),
-        Error::DataLoss(text) => (12, text),
-        Error::Refused(text) => (13, text),
+        Error::DataLoss(text) | Error::ReplyLost(text) => (12, text),
+        Error::Refused(text) | Error::FutureVersion(text) | Error::NoHistory(text) | Error::Importing(text) => {
+            (13, text)
+        }
+        Error::Keyspace(refusal @ Refusal::TooManyKeys) => (2, refusal.text()),
+        Error::Keyspace(refusal @ Refusal::LeaseExists) => (13, refusal.text()),
+        Error::Keyspace(refusal @ (Refusal::KeyNotFound | Refusal::LeaseNotFound)) => (14, refusal.text()),
         Error::NotFound(text) => (14, text),
         Error::PermissionDenied(text) => (15, text),
         Error::Unauthenticated(text) => (16, text),
@@ -268,7 +274,7 @@ fn take_error(input: &mut Cursor) -> Result<Error, DecodeError> {
     match code {
         0 => Ok(Error::BucketNotFound(text)),
         1 => Ok(Error::BucketExists(text)),
-        2 => Ok(Error::InvalidArgument(text)),
+        2 => Ok(Error::InvalidArgument(text).into_specific()),
         3 => without_text(Error::ConditionFailed),
         4 => without_text(Error::NoLeader),
         5 => Ok(Error::NotReady(text)),
@@ -278,9 +284,9 @@ fn take_error(input: &mut Cursor) -> Result<Error, DecodeError> {
         9 => Ok(Error::QuotaExceeded(text)),
         10 => without_text(Error::DeadlineExceeded),
         11 => Ok(Error::Compacted(text)),
-        12 => Ok(Error::DataLoss(text)),
-        13 => Ok(Error::Refused(text)),
-        14 => Ok(Error::NotFound(text)),
+        12 => Ok(Error::DataLoss(text).into_specific()),
+        13 => Ok(Error::Refused(text).into_specific()),
+        14 => Ok(Error::NotFound(text).into_specific()),
         15 => Ok(Error::PermissionDenied(text)),
         16 => Ok(Error::Unauthenticated(text)),
         _ => Err(DecodeError("unknown code of an error")),

@@ -1,12 +1,13 @@
 //! Bounds the replies that wait while entries are applied. A small write can return a large value.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use crate::error::Error;
 use crate::limits::{APPLIED_REPLY_BYTES_MAX, ENTRY_REPLY_BYTES_MAX};
 use crate::name::BucketName;
 use crate::operation::{Entry, OpResult, Reply};
-use crate::sorted::SortedSet;
 
 /// Smaller replies do not count: the number of pending requests bounds their sum.
 const LARGE_BYTES_MIN: usize = 4 << 10;
@@ -17,7 +18,7 @@ pub(in crate::machine) struct ReplySizes {
     /// Those of this entry, whether this replica returns them or not.
     of_entry: usize,
     /// The buckets that have had one in this entry.
-    buckets: SortedSet<BucketName>,
+    buckets: BTreeSet<BucketName>,
     /// Those that this job returns.
     returned: usize,
 }

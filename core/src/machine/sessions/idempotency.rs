@@ -14,6 +14,8 @@
 //! ```
 //! Entries before format 17 write the format 1, without the owner and the bucket.
 
+use std::collections::BTreeMap;
+
 use bytes::{BufMut, Bytes};
 
 use crate::codec::Codec;
@@ -24,7 +26,6 @@ use crate::machine::pending::PendingWrites;
 use crate::machine::sessions::AppliedEntry;
 use crate::machine::sessions::shares::{Losers, Shares, Tenant};
 use crate::operation::WriteId;
-use crate::sorted::SortedMap;
 use crate::types::LogIndex;
 
 const FORMAT: u8 = 2;
@@ -38,9 +39,9 @@ const EXPIRED_REMOVED_MAX: usize = 2;
 /// The idempotency keys of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::machine) struct IdempotencyKeys {
-    by_id: SortedMap<u64, KnownKey>,
+    by_id: BTreeMap<u64, KnownKey>,
     /// The oldest first.
-    by_age: SortedMap<(LogIndex, u64), Tenant>,
+    by_age: BTreeMap<(LogIndex, u64), Tenant>,
     counts: Shares,
     /// The sizes of the records.
     bytes: Shares,

@@ -23,6 +23,8 @@ mod lookup;
 pub(super) mod records;
 mod shares;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use bytes::{BufMut, Bytes};
 
 use crate::codec::Codec;
@@ -34,7 +36,6 @@ use crate::machine::keys::{Generation, KIND_SESSION, take_number};
 use crate::machine::pending::PendingWrites;
 use crate::machine::record::{damaged, read_kind};
 use crate::operation::WriteId;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::store::{Read, StoreError};
 use crate::types::LogIndex;
 use idempotency::IdempotencyKeys;
@@ -48,9 +49,9 @@ const REPLY_OVERHEAD_BYTES: usize = 64;
 /// The sessions of a group.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sessions {
-    by_id: SortedMap<u64, Session>,
+    by_id: BTreeMap<u64, Session>,
     /// The least recently used first.
-    by_use: SortedSet<(LogIndex, u64)>,
+    by_use: BTreeSet<(LogIndex, u64)>,
     counts: Shares,
     /// The sizes of the kept replies.
     reply_bytes: Shares,
@@ -64,7 +65,7 @@ pub(super) struct Session {
     /// The group's clock when an entry with bounds used it last.
     used_ms: Option<u64>,
     /// The sizes of the kept replies, by sequence, and their sum. Both include the overhead.
-    replies: SortedMap<u64, usize>,
+    replies: BTreeMap<u64, usize>,
     reply_bytes: usize,
 }
 

@@ -4,13 +4,14 @@
 //! nothing by spreading its writes over buckets. If all have little, their age alone decides: a
 //! busy bucket must not shrink to the size of a thousand idle ones.
 
+use std::collections::BTreeMap;
+
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::codec;
 use crate::machine::state::Machine;
 use crate::name::BucketName;
 use crate::operation::Owner;
-use crate::sorted::SortedMap;
 
 /// An owner or a bucket has little if it has at most this part of a limit.
 const LITTLE_PART: usize = 32;
@@ -50,8 +51,8 @@ impl Losers {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Shares {
     total: usize,
-    by_owner: SortedMap<u64, usize>,
-    by_tenant: SortedMap<Tenant, usize>,
+    by_owner: BTreeMap<u64, usize>,
+    by_tenant: BTreeMap<Tenant, usize>,
 }
 
 impl Shares {
@@ -90,7 +91,7 @@ fn largest<'a, K: Copy + 'a>(amounts: impl Iterator<Item = (&'a K, &'a usize)>, 
     (*amount > little).then_some(*key)
 }
 
-fn subtract<K: Ord>(amounts: &mut SortedMap<K, usize>, key: K, amount: usize) {
+fn subtract<K: Ord>(amounts: &mut BTreeMap<K, usize>, key: K, amount: usize) {
     let left = amounts.get_mut(&key).expect("the amount was added");
     *left -= amount;
     if *left == 0 {

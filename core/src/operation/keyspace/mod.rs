@@ -191,8 +191,7 @@ pub struct Lease {
 }
 
 /// The errors that only keyspaces have. They travel as the text of an [`Error`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Refusal {
     /// A put keeps a part of a key that does not exist.
     KeyNotFound,

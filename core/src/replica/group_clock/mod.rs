@@ -59,11 +59,12 @@
 mod outage;
 mod survey;
 
+use std::collections::BTreeMap;
+
 use crate::clock_report::{ClockReading, ClockReport};
 use crate::config::Timing;
 use crate::limits::{CLOCK_JUMP_MS_MAX, CLOCK_REPORT_DELAY_MS_MAX};
 use crate::machine::entry::Stamp;
-use crate::sorted::{IndirectSort, SortedMap};
 use crate::types::{NodeId, Term, Tick};
 use outage::{Service, quick_election_ms};
 use survey::Survey;
@@ -92,7 +93,7 @@ enum Role {
     Follower,
     /// A new leader, which collects the reports of the others. Has its term, and the monotonic time
     /// when that began.
-    Collecting(Term, u64, SortedMap<NodeId, ClockReport>),
+    Collecting(Term, u64, BTreeMap<NodeId, ClockReport>),
     /// A leader that stamps entries.
     Stamping(Survey),
 }
@@ -186,7 +187,7 @@ impl GroupClock {
 
     /// This replica is the leader from now on, and collects reports.
     pub(super) fn lead(&mut self, term: Term, now: Tick) {
-        self.role = Role::Collecting(term, now.mono_ms, SortedMap::new());
+        self.role = Role::Collecting(term, now.mono_ms, BTreeMap::new());
         (self.asked_ms, self.wants_survey) = (None, false);
     }
 
@@ -469,7 +470,7 @@ fn ahead_ms(wall_ms: u64, clock_ms: u64, since_asked_ms: u64) -> i64 {
 /// Returns the lower and the upper median.
 fn medians<N: Ord + Copy + Default>(numbers: impl Iterator<Item = N>) -> (N, N) {
     let mut numbers: Vec<N> = numbers.collect();
-    numbers.indirect_sort();
+    numbers.sort();
     let at = |place: usize| numbers.get(place).copied().unwrap_or_default();
     (at(numbers.len().saturating_sub(1) / 2), at(numbers.len() / 2))
 }

@@ -3,8 +3,9 @@
 //! A survey uses only the answers to one round of requests. Answers from different times could show
 //! two wrong wall clocks, although only one was wrong at a time.
 
+use std::collections::BTreeMap;
+
 use super::{ahead_ms, medians};
-use crate::sorted::SortedMap;
 use crate::types::{NodeId, Term, Tick};
 
 /// The time between two surveys if no member reports a change. They find clocks that drift apart,
@@ -22,7 +23,7 @@ pub(super) struct Survey {
     /// The monotonic time when the requests were sent.
     since_ms: u64,
     /// The maximum time by which each member's wall clock is ahead of the group's clock.
-    answers: SortedMap<NodeId, i64>,
+    answers: BTreeMap<NodeId, i64>,
     /// It waits for answers. Meanwhile, the result of the previous survey applies.
     is_open: bool,
     /// The result, for the stamps.
@@ -33,7 +34,7 @@ pub(super) struct Survey {
 
 impl Survey {
     /// The survey with which a leadership starts.
-    pub(super) fn first(term: Term, since_ms: u64, answers: SortedMap<NodeId, i64>) -> Survey {
+    pub(super) fn first(term: Term, since_ms: u64, answers: BTreeMap<NodeId, i64>) -> Survey {
         let (least_ahead_ms, walls_ahead_ms) = medians(answers.values().copied());
         Survey { round: term, since_ms, answers, is_open: false, walls_ahead_ms, least_ahead_ms }
     }

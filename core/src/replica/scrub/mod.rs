@@ -14,12 +14,11 @@
 //!
 //! This file has the decisions, `scrub_steps` has the messages and jobs.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
 use crate::operation::ScrubStatus;
-use crate::sorted::SortedMap;
 use crate::storage_jobs::Committed;
 use crate::types::{LogIndex, NodeId, Term};
 
@@ -93,7 +92,7 @@ struct Round {
     index: LogIndex,
     until_ms: u64,
     asked: BTreeSet<NodeId>,
-    hashes: SortedMap<NodeId, u64>,
+    hashes: BTreeMap<NodeId, u64>,
     /// The start of the next part, or `None` at the end of the state. Known once the leader itself
     /// has read this part.
     next: Option<Option<Bytes>>,
@@ -212,7 +211,7 @@ impl Scrub {
         let is_asked = |id: &NodeId| is_reached(*id) && !pass.silent.contains(id);
         let (asked, others): (BTreeSet<_>, BTreeSet<_>) = members.iter().copied().partition(is_asked);
         pass.missing.extend(others);
-        pass.round = Some(Round { index, until_ms, asked: asked.clone(), hashes: SortedMap::new(), next: None });
+        pass.round = Some(Round { index, until_ms, asked: asked.clone(), hashes: BTreeMap::new(), next: None });
         asked
     }
 
@@ -318,10 +317,10 @@ impl Scrub {
 /// Compares the hashes of a part.
 fn difference(
     index: LogIndex,
-    hashes: &SortedMap<NodeId, u64>,
+    hashes: &BTreeMap<NodeId, u64>,
     is_quorum: impl Fn(&BTreeSet<NodeId>) -> bool,
 ) -> Option<Difference> {
-    let mut sides: SortedMap<u64, BTreeSet<NodeId>> = SortedMap::new();
+    let mut sides: BTreeMap<u64, BTreeSet<NodeId>> = BTreeMap::new();
     for (&id, &hash) in hashes {
         sides.entry(hash).or_default().insert(id);
     }

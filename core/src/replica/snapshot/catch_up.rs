@@ -6,13 +6,14 @@
 //! space is short, when its disk fails or lags, and when its members make no progress or fall
 //! further and further behind. These members then need a new snapshot.
 
+use std::collections::BTreeMap;
+
 use crate::copies::{CopyProblem, RestartReason, SpoolBlock, SpoolJob};
 use crate::disk_space::DiskSpace;
 use crate::raft::Position;
 use crate::replica::snapshot::progress::Pace;
 use crate::replica::snapshot::spool::Spool;
 use crate::replica::{Replica, Turn};
-use crate::sorted::SortedMap;
 use crate::types::{LogIndex, NodeId, Ticket};
 
 /// The most blocks that are on their way to one member.
@@ -28,7 +29,7 @@ const LOST_SEGMENTS_MAX: u64 = 64;
 #[derive(Default)]
 pub(super) struct CatchUp {
     pub spool: Spool,
-    pub members: SortedMap<NodeId, LaggingMember>,
+    pub members: BTreeMap<NodeId, LaggingMember>,
     /// The block that is being read.
     reading: Option<Ticket>,
 }

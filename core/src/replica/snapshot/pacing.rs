@@ -5,11 +5,10 @@
 //! snapshots do not wait for a large one. The rate is limited, so that clients hardly notice the
 //! load.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::copies::CopyOutputs;
 use crate::replica::snapshot::spool::UnwrittenBlocks;
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, NodeId};
 
 /// How much unused time may be made up for, in microseconds. Turns come a little later than
@@ -28,11 +27,11 @@ pub(super) const BESIDE_BYTES_MAX: u64 = 4 << 20;
 #[derive(Default)]
 pub(crate) struct Transfers {
     /// The groups whose snapshots each peer receives, in the order in which they started.
-    to: SortedMap<NodeId, Vec<GroupId>>,
+    to: BTreeMap<NodeId, Vec<GroupId>>,
     /// The groups whose snapshots each peer needs, and the time of the last request, in ms.
-    wanted: SortedMap<(NodeId, GroupId), u64>,
+    wanted: BTreeMap<(NodeId, GroupId), u64>,
     /// When the last transfer of each group to each peer ended, in ms.
-    ended: SortedMap<(NodeId, GroupId), u64>,
+    ended: BTreeMap<(NodeId, GroupId), u64>,
     /// The transfers that wait to read a chunk, in order.
     waiting: VecDeque<(NodeId, GroupId)>,
     /// When the next chunk may be read, in microseconds.

@@ -5,11 +5,12 @@
 //! their state, they first ask the leader for permission. The leader lets them start one after the
 //! other, so that the rest still is a majority.
 
+use std::collections::BTreeMap;
+
 use crate::error::Error;
 use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
-use crate::sorted::SortedMap;
 use crate::types::{LogIndex, NodeId, Term};
 use crate::wire::envelope::Body;
 use crate::wire::format::FORMAT_WITH_LOST_STATES;
@@ -36,7 +37,7 @@ pub(in crate::replica) struct StateHealth {
     /// the state wrong. Its verdict holds for the whole term, even after a moment without a leader.
     reported_term: Option<Term>,
     /// As a leader: the members that have lost their state.
-    stateless: SortedMap<NodeId, StatelessMember>,
+    stateless: BTreeMap<NodeId, StatelessMember>,
 }
 
 /// A leader's record of a member that has lost its state.

@@ -1,13 +1,12 @@
 //! The blocks of a group's [spool](crate::copies). They have the entries up to the beginning of the
 //! log, without a gap. Only their places are in memory.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use crate::copies::{SpoolBlock, SpoolJob};
 use crate::log::LogEntry;
 use crate::raft::ENTRY_OVERHEAD_BYTES;
 use crate::replica::Turn;
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, LogIndex, Term, Ticket};
 
 /// The blocks, in the order of their entries and of their tickets.
@@ -34,7 +33,7 @@ pub(super) struct Block {
 #[derive(Default)]
 pub(crate) struct UnwrittenBlocks {
     /// The size of each, and since when it waits, in ms.
-    blocks: SortedMap<Ticket, (u64, u64)>,
+    blocks: BTreeMap<Ticket, (u64, u64)>,
     bytes: u64,
 }
 

@@ -4,12 +4,13 @@
 //! after it. So whichever of them leads next has the same snapshot, and the receiver only has to say how far it is.
 //! A voter that starts during a copy has no such view. If it comes to lead, the snapshot begins again.
 
+use std::collections::BTreeMap;
+
 use crate::copies::{CopyBody, CopyMessage, SentCopy};
 use crate::output::Output;
 use crate::replica::snapshot::catch_up::why_no_spool;
 use crate::replica::snapshot::state::Step;
 use crate::replica::{Replica, Turn};
-use crate::sorted::SortedMap;
 use crate::storage_jobs::SnapshotMeta;
 use crate::storage_jobs::job::StorageJob;
 use crate::types::{LogIndex, NodeId, Term, Ticket};
@@ -21,7 +22,7 @@ const REPORTS_PER_TIMEOUT: u64 = 6;
 /// The copies that a replica could continue.
 #[derive(Default)]
 pub(super) struct Standby {
-    copies: SortedMap<NodeId, Kept>,
+    copies: BTreeMap<NodeId, Kept>,
     /// The views that are opened once the store has been given these entries.
     awaited: Vec<(LogIndex, Ticket)>,
     /// The views from which the store still reads a chunk for an earlier term.
@@ -68,7 +69,7 @@ impl Standby {
     }
 
     fn forget(&mut self, is_selected: impl Fn(NodeId, &Kept) -> bool, turn: &mut Turn) {
-        for (_, kept) in self.copies.remove_if(|peer, kept| is_selected(*peer, kept)) {
+        for (_, kept) in self.copies.extract_if(.., |peer, kept| is_selected(*peer, kept)).collect::<Vec<_>>() {
             self.close(kept.view, turn);
         }
     }
@@ -202,7 +203,7 @@ impl Replica {
         let waiting = standby.copies.iter().map(|(&to, kept)| (to, (kept.after, kept.view.is_some())));
         let lagging = self.snapshots.catch_up.members.iter().map(|(&to, member)| (to, (member.has, false)));
         let sending = self.snapshots.sending.all().map(|(to, transfer)| (to, (transfer.index, true)));
-        let mut by_peer: SortedMap<_, _> = waiting.chain(lagging).chain(sending).collect();
+        let mut by_peer: BTreeMap<_, _> = waiting.chain(lagging).chain(sending).collect();
         if self.health.is_wrong() {
             // The chunks that it has sent may be wrong, too.
             by_peer.clear();

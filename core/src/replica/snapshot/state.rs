@@ -5,7 +5,7 @@
 //! while, and sends these chunks again on the next link. The receiver knows from its store how far it
 //! is, so it may even restart meanwhile. If that has cost it chunks, the sender goes back to them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -15,7 +15,6 @@ use crate::copies::{ChunkStart, CopyStage};
 use crate::mutation::{Mutation, is_on};
 use crate::raft::Message;
 use crate::replica::snapshot::progress::Pace;
-use crate::sorted::SortedMap;
 use crate::storage_jobs::{Origin, SnapshotMeta, Staged};
 use crate::types::{LogIndex, NodeId, Ticket};
 
@@ -41,11 +40,11 @@ impl Chunks {
 /// The snapshots that a replica sends.
 #[derive(Default)]
 pub(super) struct Sending {
-    transfers: SortedMap<NodeId, Transfer>,
+    transfers: BTreeMap<NodeId, Transfer>,
     /// When Raft last asked for a snapshot for each peer, in ms.
-    wanted: SortedMap<NodeId, u64>,
+    wanted: BTreeMap<NodeId, u64>,
     /// When the operator was last warned that a transfer to each peer begins again, in ms.
-    warned: SortedMap<NodeId, u64>,
+    warned: BTreeMap<NodeId, u64>,
 }
 
 /// The transfer of a snapshot to a peer.

@@ -6,6 +6,7 @@
 //! to the attempt, or the id is now used up: the attempt can never be applied, and a new one follows.
 //! A task with [`Task::settle_ms`] is also settled after its deadline.
 
+use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::Bytes;
@@ -25,7 +26,6 @@ use crate::output::Output;
 use crate::placement::group_of;
 use crate::shard::Shard;
 use crate::small_limits;
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, NodeId, RequestId, Term, Tick};
 use crate::wire::format::{
     FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_RENAMES, FORMAT_WITH_WITHDRAWALS,
@@ -80,7 +80,7 @@ pub(super) struct Calls {
     /// These were refused, and wait for the next tick.
     paused: Vec<Call>,
     /// By the numbers of their attempts.
-    sent: SortedMap<u64, (Box<Call>, Awaits)>,
+    sent: BTreeMap<u64, (Box<Call>, Awaits)>,
     bytes: usize,
 }
 
@@ -151,7 +151,7 @@ impl Calls {
 
     /// Takes back the attempts whose answers may never come.
     fn doubt(&mut self, is_in_doubt: impl Fn(&Call, Awaits) -> bool) {
-        let doubted = self.sent.remove_if(|_, (call, awaits)| is_in_doubt(call, *awaits));
+        let doubted = self.sent.extract_if(.., |_, (call, awaits)| is_in_doubt(call, *awaits)).collect::<Vec<_>>();
         self.unsent.extend(doubted.into_iter().map(|(_, (call, _))| *call));
     }
 }
@@ -335,7 +335,9 @@ impl Shard {
             (Err(OutcomeUnknown | DeadlineExceeded), Some(_)) if !is_on(Mutation::DoubtNotSettled) => {
                 calls.unsent.push(*call);
             }
-            (Err(NoLeader | NotReady(_) | Overloaded(_) | QuotaExceeded(_) | Refused(_)), _) if is_settling => {
+            (Err(NoLeader | NotReady(_) | Overloaded(_) | QuotaExceeded(_) | Refused(_) | Error::Importing(_)), _)
+                if is_settling =>
+            {
                 calls.paused.push(*call);
             }
             (Err(Error::SessionExpired), Some(id)) => {
@@ -389,7 +391,7 @@ impl Shard {
             now.mono_ms >= until_ms
                 || replica.is_none_or(|replica| !replica.reachability.is_heard_lately(peer, &self.config.timing))
         });
-        let late = calls.sent.remove_if(|_, (call, _)| now.mono_ms >= call.end_ms());
+        let late = calls.sent.extract_if(.., |_, (call, _)| now.mono_ms >= call.end_ms()).collect::<Vec<_>>();
         for (_, (call, _)) in late {
             self.end_call(now, *call, Err(Error::DeadlineExceeded), out);
         }

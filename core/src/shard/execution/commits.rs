@@ -197,7 +197,9 @@ impl Shard {
                 executor.run_again_behind_fence(ran);
                 self.fail_tasks(now, refused, &Error::SessionExpired, out);
             }
-            Err(BucketNotFound(_) | InvalidArgument(_) | Error::NotReady(_) | Error::Refused(_)) if ran.len() > 1 => {
+            Err(
+                BucketNotFound(_) | InvalidArgument(_) | Error::NotReady(_) | Error::Refused(_) | Error::Importing(_),
+            ) if ran.len() > 1 => {
                 executor.run_again(ran, true);
             }
             Err(QuotaExceeded(_)) if ran.iter().any(|(queued, _)| queued.refusals < refusals_max) => {

@@ -30,7 +30,6 @@ use crate::replica::Replica;
 use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
-use crate::sorted::SortedSet;
 use crate::types::{GroupId, LogIndex, NodeId, Term, Tick};
 
 /// The longest time for which a fence holds writes. A script of Redis may take 5 s.
@@ -89,7 +88,7 @@ pub(super) struct Executor {
     /// The running round has them.
     pub(super) waiters: Waiters,
     /// The clients that the last round has woken, and until when the next one waits for them.
-    woken: SortedSet<BlockedClient>,
+    woken: BTreeSet<BlockedClient>,
     awaits_until_ms: Option<u64>,
 }
 

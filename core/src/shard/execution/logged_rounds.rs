@@ -114,7 +114,14 @@ impl Shard {
                     self.end_task(now, queued, Outcome::Replied(reply), out);
                 }
             }
-            Err(BucketNotFound(_) | InvalidArgument(_) | NotReady(_) | QuotaExceeded(_) | Refused(_)) => {
+            Err(
+                BucketNotFound(_)
+                | InvalidArgument(_)
+                | NotReady(_)
+                | QuotaExceeded(_)
+                | Refused(_)
+                | Error::Importing(_),
+            ) => {
                 executor.logged.paused_rounds = Knob::RoundsBeforeRest.or(ROUNDS_AFTER_REFUSAL);
                 tasks.into_iter().rev().for_each(|queued| executor.waiting.put_back(queued.task.owner, queued));
             }

@@ -13,7 +13,7 @@ mod look_ahead;
 mod sessions;
 mod unix_offsets;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use crate::error::Error;
@@ -27,7 +27,6 @@ use crate::output::{Event, Output};
 use crate::placement::group_of;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
-use crate::sorted::SortedMap;
 use crate::types::{GroupId, NodeId, RequestId, Term, Tick};
 pub(super) use calls::Work;
 
@@ -53,12 +52,12 @@ enum Purpose {
 pub(super) struct Execution {
     calls: calls::Calls,
     sessions: sessions::Sessions,
-    executors: SortedMap<ExecutorName, executors::Executor>,
+    executors: BTreeMap<ExecutorName, executors::Executor>,
     fenced_groups: BTreeSet<GroupId>,
     proposed_rounds: u64,
     unix_offsets: unix_offsets::UnixOffsets,
     /// The shard's own requests, and their answers.
-    purposes: SortedMap<RequestId, Purpose>,
+    purposes: BTreeMap<RequestId, Purpose>,
     pub answers: Vec<(RequestId, Result<Reply, Error>)>,
     finished: Vec<FinishedRound>,
     /// The outputs of this turn.

@@ -1,11 +1,12 @@
 //! The sessions from which a shard takes the ids of its calls.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use crate::error::Error;
 use crate::knobs::Knob;
 use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX};
 use crate::name::BucketName;
 use crate::operation::{Reply, WriteId};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::types::GroupId;
 
 /// Beyond this number of sessions, those without calls are given up.
@@ -26,7 +27,7 @@ pub(super) enum Scope {
 }
 
 #[derive(Default)]
-pub(super) struct Sessions(SortedMap<Scope, Session>);
+pub(super) struct Sessions(BTreeMap<Scope, Session>);
 
 enum Session {
     Opening,
@@ -35,7 +36,7 @@ enum Session {
     Open {
         id: u64,
         next: u64,
-        in_progress: SortedSet<u64>,
+        in_progress: BTreeSet<u64>,
         /// How far `next` may be ahead of the oldest call.
         window: u64,
     },
@@ -82,7 +83,7 @@ impl Sessions {
             Ok(Reply::SessionOpened { session }) => {
                 // Tasks wait at their executor, where their owners take turns.
                 let window = if matches!(scope, Scope::Tasks(_)) { SESSION_REPLIES_MAX } else { FIRST_WINDOW };
-                Session::Open { id: session, next: 1, in_progress: SortedSet::new(), window }
+                Session::Open { id: session, next: 1, in_progress: BTreeSet::new(), window }
             }
             answer => Session::NotOpened(answer.err().unwrap_or(Error::OutcomeUnknown)),
         };

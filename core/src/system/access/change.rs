@@ -3,6 +3,7 @@
 //! It replaces whole records, on the condition that they are still as its author has read them. So the rules of etcd
 //! and Redis stay outside of the state machine, and the write can be repeated.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -15,7 +16,6 @@ use super::{
 };
 use crate::codec::{Codec, Trailing, codec};
 use crate::error::Error;
-use crate::sorted::SortedSet;
 use crate::system::revoked::RevokedNames;
 use crate::system::{Identities, Identity, Members, TokenHash};
 use crate::wire::format::{FORMAT_WITH_FORKS, FORMAT_WITH_HOMES, FORMAT_WITH_LOGOUTS};
@@ -275,7 +275,7 @@ impl Members {
         let mut changed = if before.has_records { Vec::new() } else { before.records().map(|it| it.name()).collect() };
         self.identities.has_records = true;
         self.identities.is_enforced |= change.enforces;
-        let without_certificates: SortedSet<&String> =
+        let without_certificates: BTreeSet<&String> =
             change.names.0.iter().flat_map(|names| &names.without_certificates).collect();
         for edit in &change.edits {
             self.apply_edit(edit, &without_certificates, &mut changed)?;
@@ -325,7 +325,7 @@ impl Members {
     fn apply_edit(
         &mut self,
         Edit { name, record, .. }: &Edit,
-        without_certificates: &SortedSet<&String>,
+        without_certificates: &BTreeSet<&String>,
         changed: &mut Vec<RecordName>,
     ) -> Result<(), Error> {
         match (self.identities.remove(name), record) {

@@ -4,7 +4,6 @@ use bytes::Bytes;
 
 use crate::codec::codec;
 use crate::name::KeyRange;
-use crate::sorted::IndirectSort;
 
 /// The lowest key. No key is empty.
 const LOWEST: &[u8] = &[0];
@@ -22,7 +21,7 @@ fn start_of(range: &KeyRange) -> &[u8] {
 impl FromIterator<KeyRange> for KeySet {
     fn from_iter<I: IntoIterator<Item = KeyRange>>(ranges: I) -> KeySet {
         let mut ranges = Vec::from_iter(ranges);
-        ranges.indirect_sort_by(|one, other| one.start.cmp(&other.start));
+        ranges.sort_by(|one, other| one.start.cmp(&other.start));
         ranges.dedup_by(|next, merged| {
             let touches = merged.end.as_deref().is_none_or(|end| start_of(next) <= end);
             if touches {

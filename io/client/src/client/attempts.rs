@@ -350,7 +350,7 @@ impl Shared {
             _ => slot.insert(Pool::new(address)),
         };
         let open = |address: &str| match cluster.as_ref().filter(|_| *checks_given || !router.is_given(endpoint)) {
-            Some(cluster) => Stubs::checked(address, connector, Arc::clone(cluster), self.token.clone()),
+            Some(cluster) => Stubs::checked(address, connector, Arc::clone(cluster)),
             None => Stubs::lazy(address, connector),
         };
         Ok((address.to_owned(), pool.take(*connections_max, open)?))

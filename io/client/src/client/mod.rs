@@ -127,14 +127,9 @@ impl Client {
     /// # Errors
     /// As [`Client::create_bucket`].
     pub async fn create_bucket_with(&self, request: CreateBucketRequest) -> Result<(BucketInfo, bool), Error> {
-        let (name, wants_history) = (request.name.clone(), request.history_ms.is_some());
+        let name = request.name.clone();
         let response = self.write(&name, request).await?;
-        let bucket = response.bucket.unwrap_or_default();
-        if wants_history && response.created && bucket.history.is_none() {
-            let error = crate::history::too_old();
-            return Err(Error { message: format!("{}, and has created one without", error.message), ..error });
-        }
-        Ok((bucket, response.created))
+        Ok((response.bucket.unwrap_or_default(), response.created))
     }
 
     /// Drops a bucket with all its keys. Returns false if the bucket did not exist.

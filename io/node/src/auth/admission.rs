@@ -6,10 +6,10 @@
 //! it the admissions. Another server could listen at the address of a stopped member, so such a name counts only for a
 //! link, on which its holder must prove the member's key. After that, the node stores the name.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use drey_core::NodeId;
-use drey_core::sorted::SortedMap;
 use drey_core::system::Members;
 use drey_tls::Certificates;
 
@@ -19,7 +19,7 @@ use crate::NodeHandle;
 #[derive(Debug)]
 pub(crate) struct KnownCertificates {
     own: Arc<Certificates>,
-    met: Mutex<SortedMap<NodeId, Met>>,
+    met: Mutex<BTreeMap<NodeId, Met>>,
 }
 
 /// The certificate that has last answered at the address of a member.
@@ -63,7 +63,7 @@ impl KnownCertificates {
         !name.is_empty() && all.iter().any(|(member, met)| met.name == name && counts(met) && !members.is_gone(*member))
     }
 
-    fn locked(&self) -> MutexGuard<'_, SortedMap<NodeId, Met>> {
+    fn locked(&self) -> MutexGuard<'_, BTreeMap<NodeId, Met>> {
         self.met.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

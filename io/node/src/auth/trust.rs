@@ -1,11 +1,11 @@
 //! Decides whether a connection is from a member, an operator or a client, and what each must
 //! prove.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use drey_core::sorted::SortedMap;
 use drey_core::system::Members;
 use drey_tls::{Certificates, Credentials, Holder, Keyring, TlsError};
 use futures_rustls::rustls::{CommonState, ServerConfig};
@@ -36,7 +36,7 @@ pub(crate) struct Trust {
     /// It is here so that the access rules can refer to it.
     pub program_state: Arc<ProgramState>,
     /// For each client whose latest chain ends soon, the certificate that ends first.
-    ending_clients: Mutex<SortedMap<String, Holder>>,
+    ending_clients: Mutex<BTreeMap<String, Holder>>,
 }
 
 /// The settings that decide whom a node trusts without proof.

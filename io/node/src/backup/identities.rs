@@ -2,13 +2,13 @@
 //!
 //! A restore never changes an identity, and never brings back a name that the cluster has revoked.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drey_core::Error;
 use drey_core::archive::is_unfinished;
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Write};
-use drey_core::sorted::{IndirectSort, SortedSet};
 use drey_core::system::access::{AccessChange, Record, User};
 use drey_core::system::{Identities, Members, SystemWrite};
 use drey_core::wire::format::FORMAT_WITH_LOGOUTS;
@@ -85,7 +85,7 @@ impl Plan {
             .filter(|it| is_wanted && it.expires_ms.is_none_or(|at_ms| at_ms > now_ms))
             .cloned()
             .collect();
-        identities.indirect_sort_by_key(|identity| !identity.is_permanent_administrator());
+        identities.sort_by_key(|identity| !identity.is_permanent_administrator());
         Ok(Plan { archived, identities, adds })
     }
 
@@ -134,7 +134,7 @@ impl Plan {
         let users =
             self.identities.iter().filter(|user| is_free(user, members) && self.has_same_roles(&user.roles, present));
         // The names come first, so that a restore which fails halfway leaves no revoked certificate with all rights.
-        let added: SortedSet<&str> = users.clone().map(|user| user.name.as_str()).collect();
+        let added: BTreeSet<&str> = users.clone().map(|user| user.name.as_str()).collect();
         let will_exist = |user: &User| added.contains(user.name.as_str()) || present.user(&user.name).is_some();
         let names = AccessChange::of_revoked_names(&self.archived, will_exist);
         let mut writes: Vec<_> = names.into_iter().map(|change| (Write::ChangeAccess(change.into()), 0)).collect();

@@ -3,6 +3,7 @@
 //! An upload is written to buckets with temporary names as it arrives. They get their final names only after the whole
 //! archive has been verified. A file and the start of an upload are also checked first, so most mistakes fail at once.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::hash::{BuildHasher, RandomState};
 
@@ -13,7 +14,6 @@ use drey_core::archive::{ArchivedBucket, Part, Reader, Record, is_unfinished, la
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::operation::bucket_state::Omission;
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::Identities;
 use drey_core::wire::format::FORMAT_WITH_RENAMES;
 use drey_core::{Error, Version};
@@ -145,7 +145,7 @@ pub(super) fn restore(
             node,
             replace: options.replace,
             checked: names,
-            unfinished: SortedMap::new(),
+            unfinished: BTreeMap::new(),
             protected: Vec::new(),
             finished: Vec::new(),
             uncertain: None,
@@ -161,13 +161,13 @@ pub(super) fn restore(
 }
 
 /// The new names of the buckets to restore, by their names in the archive. Without any, all are restored.
-struct Selection(SortedMap<BucketName, BucketName>);
+struct Selection(BTreeMap<BucketName, BucketName>);
 
-type Names = SortedSet<BucketName>;
+type Names = BTreeSet<BucketName>;
 
 impl Selection {
     fn of(chosen: &[(String, String)]) -> Result<Selection, Error> {
-        let mut names = SortedMap::new();
+        let mut names = BTreeMap::new();
         for (from, to) in chosen {
             // Elsewhere, an empty name means the default bucket. Here it is most likely a mistake.
             if from.is_empty() || to.is_empty() {
@@ -280,7 +280,7 @@ struct Restoration<'a> {
     /// The final names that were free, or could be replaced, before the first write.
     checked: Names,
     /// The buckets that have temporary names, by their final names.
-    unfinished: SortedMap<BucketName, BucketInfo>,
+    unfinished: BTreeMap<BucketName, BucketInfo>,
     /// The buckets to protect. A copy under another name is not among them.
     protected: Vec<BucketName>,
     /// The buckets that have their final names.

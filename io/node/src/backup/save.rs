@@ -1,5 +1,6 @@
 //! Writes buckets to an archive.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -8,7 +9,6 @@ use drey_core::archive::{Source, Writer, is_unfinished};
 use drey_core::limits::VIEW_IDLE_MS_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, ReadMode};
-use drey_core::sorted::SortedSet;
 use futures_lite::future::block_on;
 
 use super::{spawn, stopped};
@@ -52,7 +52,7 @@ impl NodeHandle {
     /// can end with.
     pub async fn backup<N: IntoBytes>(&self, buckets: impl IntoIterator<Item = N>) -> Result<Backup, Error> {
         let mut infos: Vec<BucketInfo> = Vec::new();
-        let mut named = SortedSet::new();
+        let mut named = BTreeSet::new();
         for name in buckets.into_iter().map(IntoBytes::into_bytes) {
             if named.insert(name.clone()) {
                 infos.push(self.describe_bucket(name).await?);

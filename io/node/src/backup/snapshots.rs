@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use drey_core::Error;
-use drey_core::sorted::IndirectSort;
 use futures_lite::future::block_on;
 use tempfile::NamedTempFile;
 use time::OffsetDateTime;
@@ -101,7 +100,7 @@ impl NodeHandle {
                     snapshot => snapshots.push(snapshot?),
                 }
             }
-            snapshots.indirect_sort();
+            snapshots.sort();
             Ok(snapshots)
         };
         list().map_err(|error| Error::NotReady(format!("cannot list the snapshots: {error}")))

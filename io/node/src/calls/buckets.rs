@@ -10,7 +10,6 @@ use drey_core::archive::is_unfinished;
 use drey_core::limits::BUCKET_NAME_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, Command, Operation, ReadMode, Write, WriteId};
-use drey_core::sorted::IndirectSort;
 use drey_core::{Error, GroupId, Version};
 
 use super::Ask;
@@ -139,7 +138,7 @@ pub async fn list<A: Ask>(node: &A, prefix: &str) -> Result<Vec<BucketInfo>, Err
             return Err(Error::invalid(format!("more than {BUCKETS_LISTED_MAX} buckets match: use longer prefixes")));
         }
     }
-    buckets.indirect_sort_by(|one, other| one.name.cmp(&other.name));
+    buckets.sort_by(|one, other| one.name.cmp(&other.name));
     Ok(buckets)
 }
 

@@ -3,10 +3,9 @@
 //! With a primary region, those are the members of other regions. Without one, they are the read replicas whose answers
 //! are slow. A voter is never distant there, because writes may wait for it anyway.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use drey_core::NodeId;
-use drey_core::sorted::SortedMap;
 use drey_core::system::{Members, Vote};
 
 /// A round trip within a data center is much shorter than this.
@@ -16,7 +15,7 @@ const SLOW_ANSWERS_MIN: u8 = 8;
 
 /// The times that the peers take to answer questions. One question at a time is timed for each peer.
 #[derive(Default)]
-pub(super) struct Distances(SortedMap<NodeId, Timing>);
+pub(super) struct Distances(BTreeMap<NodeId, Timing>);
 
 #[derive(Default)]
 struct Timing {

@@ -1,13 +1,12 @@
 //! Questions to all other members. The first shard of each node asks and answers them, so they
 //! stay in order.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
 use drey_core::NodeId;
 use drey_core::small_limits::TASK_BYTES_MAX;
-use drey_core::sorted::SortedMap;
 use drey_core::wire::Notice;
 
 use super::distances::Distances;
@@ -21,7 +20,7 @@ const ANSWERED_WITHIN_MS: u64 = 1_000;
 /// A question waits while a link has more than this to send, so that the link does not drop it.
 const LINK_BYTES_MAX: usize = 4 << 20;
 
-type Links = SortedMap<NodeId, Rc<PeerLink>>;
+type Links = BTreeMap<NodeId, Rc<PeerLink>>;
 type Unsent = (Bytes, Awaited, ReplySender<Vec<Bytes>>);
 
 /// The members for whose answers a question waits. All members get it.
@@ -46,7 +45,7 @@ pub(crate) enum Request {
 pub(crate) struct Questions {
     /// Each with the time until which it waits for the links.
     unsent: VecDeque<(u64, Unsent)>,
-    open: SortedMap<u64, Question>,
+    open: BTreeMap<u64, Question>,
     count: u64,
     /// The peers that did not answer in time. Nothing waits for them until they answer again.
     silent: BTreeSet<NodeId>,

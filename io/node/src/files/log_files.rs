@@ -26,8 +26,6 @@ use std::{
     time::Duration,
 };
 
-use drey_core::sorted::IndirectSort;
-
 use super::{io_errors, private_files};
 use crate::runtime::{self, AlignedBuffer, AlignedFile, BLOCK};
 use crate::threads::mailbox::{Reply, reply};
@@ -148,7 +146,7 @@ impl LogDirectory {
     pub fn segments(&self) -> Result<Vec<String>, LogFileError> {
         let names = entries(&self.inner.path)?.into_iter().map(|(name, _)| name);
         let mut segments: Vec<String> = names.filter(|name| is_segment(name)).collect();
-        segments.indirect_sort();
+        segments.sort();
         Ok(segments)
     }
 

@@ -6,7 +6,6 @@ use std::path::{Path, PathBuf};
 
 use drey_core::NodeId;
 use drey_core::log::{LogScan, RecoveredLog, SegmentId};
-use drey_core::sorted::IndirectSort;
 
 use super::identity::Identity;
 use crate::error::StartError;
@@ -21,7 +20,7 @@ pub(crate) fn segments(directory: &Path) -> Result<Vec<(SegmentId, PathBuf)>, St
         let segment = path.file_name().and_then(|name| SegmentId::parse(name.to_str()?));
         segments.extend(segment.map(|segment| (segment, path)));
     }
-    segments.indirect_sort();
+    segments.sort();
     Ok(segments)
 }
 

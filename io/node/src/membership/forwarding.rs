@@ -3,6 +3,7 @@
 //! The node sends these requests like a client, with the credentials of the cluster. drey-client
 //! needs tokio, so they have a thread of their own, from the first request until the node stops.
 
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -11,7 +12,6 @@ use drey_client::logic::RetryPolicy;
 use drey_client::proto::StatusResponse;
 use drey_client::{Client, Code};
 use drey_core::printable::printable;
-use drey_core::sorted::SortedMap;
 use drey_core::{Error, NodeId};
 use futures_channel::oneshot;
 use tokio::runtime::{Builder, Handle};
@@ -41,7 +41,7 @@ pub(crate) struct OtherMembers {
 /// Created with the first request.
 struct Clients {
     runtime: Handle,
-    by_member: SortedMap<NodeId, KnownClient>,
+    by_member: BTreeMap<NodeId, KnownClient>,
     /// Dropping the sender ends the thread.
     _stop: oneshot::Sender<()>,
 }
@@ -64,7 +64,7 @@ impl Clients {
             // This completes when the sender is dropped.
             let _ = runtime.block_on(stopped);
         })?;
-        Ok(Clients { runtime: handle, by_member: SortedMap::new(), _stop: stop })
+        Ok(Clients { runtime: handle, by_member: BTreeMap::new(), _stop: stop })
     }
 }
 

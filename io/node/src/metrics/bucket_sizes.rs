@@ -7,7 +7,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use drey_core::operation::{BucketInfo, ReadOp, Reply};
-use drey_core::sorted::IndirectSort;
 use drey_core::{Error, GroupId};
 
 /// The maximum number of buckets in a result.
@@ -51,9 +50,7 @@ impl BucketSizes {
             // A group that cannot answer is left out.
             if let Ok(Reply::Buckets(found)) = read(group, op, TIMEOUT_MS).await {
                 buckets.extend(found);
-                buckets.indirect_sort_by(|one, other| {
-                    (other.bytes_estimate, &one.name).cmp(&(one.bytes_estimate, &other.name))
-                });
+                buckets.sort_by(|one, other| (other.bytes_estimate, &one.name).cmp(&(one.bytes_estimate, &other.name)));
                 buckets.truncate(BUCKETS_MAX);
             }
         }

@@ -19,7 +19,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use drey_core::sorted::SortedMap;
 use drey_core::{Event, GroupId, NodeId, ReadRound};
 
 pub(crate) use bucket_sizes::BucketSizes;
@@ -72,7 +71,7 @@ pub struct ExecutorMetrics {
     pub(crate) applies: Histogram,
     /// Read index rounds, which confirm the leader for linearizable reads.
     pub(crate) read_indexes: Histogram,
-    round_trips: Mutex<SortedMap<NodeId, Arc<Histogram>>>,
+    round_trips: Mutex<BTreeMap<NodeId, Arc<Histogram>>>,
     snapshots: Snapshots<Counter>,
     pub(crate) copies: crate::shard::copies::PublishedCopies,
     pub(crate) memory: crate::memory::in_use::ShardMemory,
@@ -151,7 +150,7 @@ impl ExecutorMetrics {
     }
 
     /// Locked when a peer comes or goes, and when the metrics are read.
-    fn peers(&self) -> MutexGuard<'_, SortedMap<NodeId, Arc<Histogram>>> {
+    fn peers(&self) -> MutexGuard<'_, BTreeMap<NodeId, Arc<Histogram>>> {
         self.round_trips.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -190,7 +189,7 @@ impl Drop for Watching {
 
 /// The pending read index rounds of one executor, at most one for each group.
 #[derive(Debug, Default)]
-pub(crate) struct ReadRounds(SortedMap<GroupId, Instant>);
+pub(crate) struct ReadRounds(BTreeMap<GroupId, Instant>);
 
 impl ReadRounds {
     /// Records the start or the end of a round.

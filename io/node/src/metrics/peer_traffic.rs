@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drey_core::NodeId;
-use drey_core::sorted::SortedMap;
 
 use super::Counter;
 
@@ -13,7 +12,7 @@ use super::Counter;
 pub(crate) struct ShardTraffic {
     pub(crate) sent_bytes: Counter,
     pub(crate) received_bytes: Counter,
-    failures: Mutex<SortedMap<NodeId, u64>>,
+    failures: Mutex<BTreeMap<NodeId, u64>>,
 }
 
 /// The traffic of a node since it started.
@@ -36,7 +35,7 @@ impl ShardTraffic {
         self.failures().remove(&peer);
     }
 
-    fn failures(&self) -> MutexGuard<'_, SortedMap<NodeId, u64>> {
+    fn failures(&self) -> MutexGuard<'_, BTreeMap<NodeId, u64>> {
         self.failures.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

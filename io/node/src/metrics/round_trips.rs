@@ -5,13 +5,13 @@
 //! of groups. It has a mark, because a slow link still has the responses to earlier ones on their way.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drey_core::NodeId;
 use drey_core::raft::MessageKind;
 use drey_core::raft::marks::{mark_heartbeat, take_heartbeat_mark};
-use drey_core::sorted::SortedMap;
 use drey_core::wire::{Body, Envelope};
 
 use super::{ExecutorMetrics, Histogram};
@@ -23,7 +23,7 @@ const GIVEN_UP_AFTER: Duration = Duration::from_secs(10);
 /// The heartbeats of one executor that are being timed.
 #[derive(Debug, Default)]
 pub(crate) struct RoundTrips {
-    peers: RefCell<SortedMap<NodeId, PeerTimer>>,
+    peers: RefCell<BTreeMap<NodeId, PeerTimer>>,
     last_mark: Cell<u32>,
 }
 

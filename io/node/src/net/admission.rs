@@ -9,6 +9,7 @@
 //! One identity must leave the last places of clients to the others. A connection that finds only these
 //! is *deferred*: it is served as an unidentified one, until it has shown an identity that has room.
 
+use std::collections::BTreeMap;
 use std::{
     fmt, io,
     mem::MaybeUninit,
@@ -22,7 +23,6 @@ use std::{
 };
 
 use drey_core::operation::LimitStatus;
-use drey_core::sorted::SortedMap;
 use socket2::SockRef;
 
 use super::placement::Placement;
@@ -124,7 +124,7 @@ pub struct Admissions {
     refused: [AtomicU64; 3],
     pub(crate) placement: Placement,
     /// The unidentified connections, the oldest first.
-    silent: Mutex<SortedMap<u64, Silent>>,
+    silent: Mutex<BTreeMap<u64, Silent>>,
     /// The number of the next connection, in the order of arrival.
     next: AtomicU64,
 }
@@ -143,7 +143,7 @@ impl Admissions {
         })
     }
 
-    fn silent(&self) -> MutexGuard<'_, SortedMap<u64, Silent>> {
+    fn silent(&self) -> MutexGuard<'_, BTreeMap<u64, Silent>> {
         self.silent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -6,7 +6,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 
 use drey_core::limits;
-use drey_core::sorted::IndirectSort;
 use drey_core::system::check_name;
 
 use crate::config::Config;
@@ -77,7 +76,7 @@ fn found(config: &Config, listen: Option<SocketAddr>) -> Result<Identity, Identi
         false => config.initial_members.clone(),
     };
     // Every founder must compute the same identity, whatever the order in its settings.
-    founders.indirect_sort_by(|a, b| a.name.cmp(&b.name));
+    founders.sort_by(|a, b| a.name.cmp(&b.name));
     let own = check_founders(config, &founders, &name)?;
     Identity::found(founders, own, groups, config.new_engine())
 }

@@ -3,13 +3,13 @@
 //! A put does not read whether its key is new, so only a scan can count. It reads no values. A node scans when
 //! somebody asks, and then reuses the result for fifty times as long as the scan took.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, Operation, Page, ReadMode, ReadOp};
 use drey_core::placement::group_of;
-use drey_core::sorted::SortedMap;
 use drey_core::{Error, Version};
 use futures_lite::future;
 
@@ -54,7 +54,7 @@ pub(crate) struct KeyCounts(Mutex<State>);
 #[derive(Debug, Default)]
 struct State {
     /// With the time until which each is reused.
-    counts: SortedMap<Named, (KeyCount, Instant)>,
+    counts: BTreeMap<Named, (KeyCount, Instant)>,
     scanning: Vec<Named>,
 }
 

@@ -6,7 +6,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use drey_core::GroupId;
 use drey_core::readiness::NodeReadiness;
 use drey_core::replica::readiness::ReplicaReadiness;
-use drey_core::sorted::IndirectSort;
 
 /// What a node can serve.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -105,7 +104,7 @@ impl ShardReadiness {
     /// Returns the replicas that fulfill a condition, in the order of their groups.
     pub(crate) fn replicas(&self, is_wanted: impl Fn(&ReplicaReadiness) -> bool) -> Vec<ReplicaReadiness> {
         let mut wanted: Vec<_> = self.lock().iter().flatten().filter(|replica| is_wanted(replica)).cloned().collect();
-        wanted.indirect_sort_by_key(|replica| replica.report.group);
+        wanted.sort_by_key(|replica| replica.report.group);
         wanted
     }
 

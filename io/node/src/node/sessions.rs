@@ -3,12 +3,12 @@
 //! A write in a session has an id, and is applied only once, however often it is sent. The cluster
 //! keeps the replies of writes that are still in progress here, and forgets all others.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use drey_core::GroupId;
 use drey_core::limits::SESSION_REPLIES_MAX;
 use drey_core::operation::WriteId;
-use drey_core::sorted::SortedSet;
 
 use crate::threads::mailbox::{Reply, ReplySender, reply};
 
@@ -29,7 +29,7 @@ struct Session {
     id: u64,
     /// The sequence number of the next write.
     next: u64,
-    in_progress: SortedSet<u64>,
+    in_progress: BTreeSet<u64>,
 }
 
 /// What a write has to do next.
@@ -100,7 +100,7 @@ pub(crate) struct OpenSession {
 impl OpenSession {
     /// Records that the session is open under this id.
     pub(crate) fn opened(self, id: u64) {
-        *self.sessions.of(self.group) = State::Open(Session { id, next: 1, in_progress: SortedSet::new() });
+        *self.sessions.of(self.group) = State::Open(Session { id, next: 1, in_progress: BTreeSet::new() });
     }
 }
 

@@ -1,7 +1,7 @@
 //! Starts the shards of a node: each has a storage thread, and the main loop on its executor.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -12,7 +12,6 @@ use drey_core::config::{LogLimits, Timing, TransferLimits};
 use drey_core::limits::{UNAPPLIED_BYTES_MAX, VOTERS_MAX};
 use drey_core::log::{LogConfig, RecoveredLog, SegmentId};
 use drey_core::recovery::lost_store::Positions;
-use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::StorageWorker;
 use drey_core::store::{MemoryStore, Store, StoreError};
 use drey_core::wire::format::FORMAT;
@@ -222,7 +221,7 @@ pub(super) fn run(
             let mut effects = ShardEffects {
                 questions: Default::default(),
                 handle: Rc::clone(&handle),
-                links: SortedMap::new(),
+                links: BTreeMap::new(),
                 storage: ready.storage,
                 log_directory: ready.log_directory,
                 log_config: ready.log_config,

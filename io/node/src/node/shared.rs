@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use drey_core::sorted::SortedMap;
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::handshake::{HandshakeError, Hello, Refusal, RefusalDuration};
 use drey_core::wire::known_peers::{KnownPeers, Origin};
@@ -39,7 +38,7 @@ use crate::runtime::Chosen;
 use crate::settings::{Directories, LiveSettings};
 
 /// The process at the other end of each link, by its member and the shard of this node.
-pub(crate) type LinkedProcesses = Mutex<SortedMap<(NodeId, ShardId), u64>>;
+pub(crate) type LinkedProcesses = Mutex<BTreeMap<(NodeId, ShardId), u64>>;
 
 /// The shared state of one node.
 pub(crate) struct Shared {

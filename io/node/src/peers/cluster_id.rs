@@ -11,12 +11,12 @@
 //! A cluster keeps its founding id if a single node founded it, which draws that id at random, or
 //! if an older version took part.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use drey_core::placement::SYSTEM_GROUP;
-use drey_core::sorted::SortedMap;
 use drey_core::wire::handshake::AnnouncedId;
 use drey_core::{ClusterId, NodeId};
 use xxhash_rust::xxh3::xxh3_128;
@@ -45,12 +45,12 @@ struct State {
     /// Whether this node has drawn the id, and has yet to tell a majority.
     is_hidden: bool,
     /// What each peer said in its latest handshake.
-    peers: SortedMap<NodeId, AnnouncedId>,
+    peers: BTreeMap<NodeId, AnnouncedId>,
 }
 
 impl ClusterIdAgreement {
     pub(crate) fn new(identity: &Identity, data_dir: Option<PathBuf>) -> ClusterIdAgreement {
-        let state = Mutex::new(State { id: identity.agreed_cluster(), is_hidden: false, peers: SortedMap::new() });
+        let state = Mutex::new(State { id: identity.agreed_cluster(), is_hidden: false, peers: BTreeMap::new() });
         ClusterIdAgreement { founding: identity.cluster(), data_dir, state }
     }
 

@@ -2,11 +2,11 @@
 //! see [`Redial`] and [`Route`].
 
 use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use drey_core::sorted::SortedMap;
 use drey_core::system::Member;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::FORMAT_WITH_RELAYS;
@@ -99,7 +99,7 @@ struct Direct<'a> {
     redial: Redial,
     rotation: AddressRotation,
     /// The last error that was logged for each address.
-    errors: SortedMap<String, String>,
+    errors: BTreeMap<String, String>,
     began: Instant,
     /// Whether the last attempt has reached the peer, which then refused the link. It would refuse a relayed one too.
     is_refusing: &'a Cell<bool>,

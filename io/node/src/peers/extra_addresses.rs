@@ -1,9 +1,9 @@
 //! Addresses at which other members may be, in addition to those in the list of members.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use drey_core::NodeId;
-use drey_core::sorted::SortedMap;
 
 use crate::net::resolve::resolve;
 
@@ -13,7 +13,7 @@ pub(crate) struct PeerAddresses {
     /// The addresses in the settings. Any member may be at any of them.
     configured: Vec<String>,
     /// The addresses that members reported when they connected.
-    reported: Mutex<SortedMap<NodeId, String>>,
+    reported: Mutex<BTreeMap<NodeId, String>>,
 }
 
 impl PeerAddresses {

@@ -4,10 +4,10 @@
 //! only to reach another member. The relay connects to the target, and sends one byte. Both then drop their TLS, and
 //! the relay copies the bytes of the connection, which the two ends protect themselves.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use drey_core::sorted::SortedMap;
 use drey_core::system::Member;
 use drey_core::wire::format::FORMAT_WITH_RELAYS;
 use drey_core::{NodeId, ShardId};
@@ -80,7 +80,7 @@ fn without_tls(stream: Stream) -> TcpStream {
 
 /// How each shard of a node reaches each peer.
 #[derive(Default)]
-pub(crate) struct Routes(Mutex<SortedMap<(ShardId, NodeId), LinkRoute>>);
+pub(crate) struct Routes(Mutex<BTreeMap<(ShardId, NodeId), LinkRoute>>);
 
 struct LinkRoute {
     relay: Option<NodeId>,
@@ -109,11 +109,11 @@ impl Routes {
     }
 
     /// Returns the peers that any shard reaches only through a relay, each with that relay.
-    pub(crate) fn relayed(&self) -> SortedMap<NodeId, NodeId> {
+    pub(crate) fn relayed(&self) -> BTreeMap<NodeId, NodeId> {
         self.links().iter().filter_map(|((_, peer), route)| Some((*peer, route.relay?))).collect()
     }
 
-    fn links(&self) -> MutexGuard<'_, SortedMap<(ShardId, NodeId), LinkRoute>> {
+    fn links(&self) -> MutexGuard<'_, BTreeMap<(ShardId, NodeId), LinkRoute>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -5,11 +5,10 @@
 //! the shard and the kernel do half of their work. So while they give way, they are paced to a share
 //! of the CPU time.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use drey_core::executor::Turns;
-use drey_core::sorted::SortedMap;
 
 use super::ClientId;
 use crate::memory::RunningReads;
@@ -52,7 +51,7 @@ pub(super) struct Schedule<J> {
 }
 
 struct Queue<J> {
-    jobs: SortedMap<ClientId, VecDeque<J>>,
+    jobs: BTreeMap<ClientId, VecDeque<J>>,
     /// The clients with jobs, in the order of their turns.
     turns: Turns<ClientId>,
     running: usize,
@@ -84,7 +83,7 @@ impl Ticket {
 impl<J> Schedule<J> {
     pub(super) fn new(cores: usize, affordable: RunningReads, now: Instant) -> Schedule<J> {
         let queue = |_| Queue {
-            jobs: SortedMap::new(),
+            jobs: BTreeMap::new(),
             turns: Turns::default(),
             running: 0,
             took: CACHED_READ_MAX,

@@ -14,7 +14,6 @@ use drey_core::operation::Entry;
 use drey_core::placement::all_groups;
 use drey_core::raft::Configuration;
 use drey_core::recovery::salvage::{Replayed, Salvaged, replay, salvage};
-use drey_core::sorted::IndirectSort;
 use drey_core::storage_jobs::{DivergentData, visit_divergent_data};
 use drey_core::store::{MemoryStore, Read, Store, StoreError, WriteSet};
 use drey_core::{GroupId, INITIAL_LOG_POSITION, LogIndex, NodeId};
@@ -109,7 +108,7 @@ impl NodeFiles {
             report.lost.push(format!("all data of these groups, which no store here has: {}", groups.join(", ")));
         }
         histories.end();
-        report.buckets.indirect_sort_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
+        report.buckets.sort_by(|one, other| one.0.as_str().cmp(other.0.as_str()));
         Ok(report)
     }
 

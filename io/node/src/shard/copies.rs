@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use drey_core::Shard;
 use drey_core::copies::{CopyStatus, SpoolJob};
-use drey_core::sorted::IndirectSort;
 
 use super::handle::ShardHandle;
 use super::mail::Mail;
@@ -82,7 +81,7 @@ impl NodeHandle {
         let shards = self.shared.metrics.iter().map(|shard| &shard.copies.copies);
         let mut copies: Vec<_> =
             shards.flat_map(|copies| copies.lock().unwrap_or_else(PoisonError::into_inner).clone()).collect();
-        copies.indirect_sort_by_key(|copy| (copy.group, copy.to));
+        copies.sort_by_key(|copy| (copy.group, copy.to));
         copies
     }
 }

@@ -2,7 +2,7 @@
 //! messages to peers.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,6 @@ use drey_core::copies::{ChunkStart, CopyWarning, SpoolJob};
 use drey_core::executor::Round;
 use drey_core::log::{BLOCK_BYTES, LogConfig, LogWrite, SegmentId};
 use drey_core::operation::{Command, Operation};
-use drey_core::sorted::SortedMap;
 use drey_core::system::Members;
 use drey_core::wire::{Body, Envelope, Notice};
 use drey_core::{DiskSpace, DiskSpaceLevel, Effects, Event, GroupId, Input, NodeId, Output, ReadRound, Ticket};
@@ -42,7 +41,7 @@ pub(crate) const LOST_ENTRIES: &str = "acknowledged log entries are missing: the
 /// Performs one shard's outputs.
 pub(crate) struct ShardEffects {
     pub handle: Rc<ShardHandle>,
-    pub links: SortedMap<NodeId, Rc<PeerLink>>,
+    pub links: BTreeMap<NodeId, Rc<PeerLink>>,
     pub storage: StorageJobs,
     /// `None` if the node keeps its log in memory. Core has all that a running node needs of the
     /// log, so nothing is written then.

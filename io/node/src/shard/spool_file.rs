@@ -3,6 +3,7 @@
 //! The file has no name, so nothing is left of it when the process ends, and it is never synced.
 //! Blocks are appended. A deleted block becomes a hole, and the file goes with its last block.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -11,7 +12,6 @@ use std::path::PathBuf;
 use drey_core::Ticket;
 use drey_core::copies::{SpoolBlock, SpoolDone, SpoolJob};
 use drey_core::log::BLOCK_BYTES;
-use drey_core::sorted::SortedMap;
 
 use crate::files::io_errors;
 
@@ -20,14 +20,14 @@ pub(crate) struct SpoolFile {
     directory: PathBuf,
     file: Option<File>,
     /// The offset and the length of each block.
-    blocks: SortedMap<Ticket, (u64, usize)>,
+    blocks: BTreeMap<Ticket, (u64, usize)>,
     end: u64,
 }
 
 impl SpoolFile {
     /// Returns an empty spool, which will take space on the disk of this directory.
     pub(super) fn new(directory: PathBuf) -> SpoolFile {
-        SpoolFile { directory, file: None, blocks: SortedMap::new(), end: 0 }
+        SpoolFile { directory, file: None, blocks: BTreeMap::new(), end: 0 }
     }
 
     /// Does a job. Blocks.

@@ -1,13 +1,13 @@
 //! Makes requests to S3 for threads that wait: with a timeout that fits their size, with retries, and in the form
 //! that the server takes.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use drey_core::shipping::ObjectError;
-use drey_core::sorted::SortedSet;
 use object_store::aws::AmazonS3;
 use object_store::client::{HttpError, HttpErrorKind};
 use object_store::path::Path;
@@ -59,14 +59,14 @@ pub(super) struct Client {
     bucket: String,
     read_settings: Box<dyn Fn() -> Result<Settings, String> + Send + Sync>,
     /// Those with which a refused request has succeeded.
-    quirks: Mutex<SortedSet<Quirk>>,
+    quirks: Mutex<BTreeSet<Quirk>>,
     connection: Mutex<Option<Connection>>,
 }
 
 struct Connection {
     s3: AmazonS3,
     settings: Settings,
-    quirks: SortedSet<Quirk>,
+    quirks: BTreeSet<Quirk>,
     read_at: Instant,
 }
 
@@ -111,7 +111,7 @@ impl Client {
     where
         F: Future<Output = object_store::Result<T>> + Send + 'static,
     {
-        let attempt = |form: &SortedSet<Quirk>| {
+        let attempt = |form: &BTreeSet<Quirk>| {
             let (sender, answer) = mpsc::channel();
             let request = request(self.connect(form)?, input.clone());
             runtime()?.spawn(async move { drop(sender.send(request.await)) });
@@ -134,7 +134,7 @@ impl Client {
     }
 
     /// Returns the known quirks, and then these with each combination of further ones.
-    fn forms(&self, further: &[Quirk]) -> Vec<SortedSet<Quirk>> {
+    fn forms(&self, further: &[Quirk]) -> Vec<BTreeSet<Quirk>> {
         let known = locked(&self.quirks).clone();
         further.iter().filter(|quirk| !known.contains(quirk)).fold(vec![known.clone()], |forms, quirk| {
             let with_it = forms.iter().map(|form| form.iter().chain([quirk]).copied().collect());
@@ -143,7 +143,7 @@ impl Client {
     }
 
     /// Returns a client with the present credentials.
-    fn connect(&self, quirks: &SortedSet<Quirk>) -> Result<AmazonS3, ObjectError> {
+    fn connect(&self, quirks: &BTreeSet<Quirk>) -> Result<AmazonS3, ObjectError> {
         let mut known = locked(&self.connection);
         if let Some(known) = known.as_ref().filter(|it| it.quirks == *quirks && it.read_at.elapsed() < READ_AGAIN) {
             return Ok(known.s3.clone());

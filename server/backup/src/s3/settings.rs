@@ -2,10 +2,10 @@
 //! in the files `~/.aws/credentials` and `~/.aws/config`. object_store knows the variables, and the roles of
 //! pods, containers and machines.
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::time::Duration;
 
-use drey_core::sorted::SortedMap;
 use drey_tls::{CertificateFiles, ForeignTls};
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::{BackoffConfig, ClientOptions, RetryConfig};
@@ -46,7 +46,7 @@ const UNSUPPORTED: [&str; 4] = ["credential_process", "role_arn", "sso_session",
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-type Values = SortedMap<String, String>;
+type Values = BTreeMap<String, String>;
 
 /// It has secrets, so it has no `Debug`.
 #[derive(Clone, PartialEq, Eq)]

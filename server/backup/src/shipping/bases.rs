@@ -1,10 +1,10 @@
 //! The thread that ships bases and removes old objects.
 
+use std::collections::BTreeMap;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use drey_core::shipping::{Manifest, ObjectError};
-use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, Term};
 use drey_node::backup::LedGroup;
 
@@ -31,7 +31,7 @@ impl BaseState {
 
 impl Job {
     pub(super) fn ship_bases(&self) {
-        let mut states: SortedMap<GroupId, BaseState> = SortedMap::new();
+        let mut states: BTreeMap<GroupId, BaseState> = BTreeMap::new();
         while !self.has_stopped() {
             let all = locked(&self.led).clone();
             states.retain(|group, state| all.iter().any(|led| (led.group, led.term) == (*group, state.term)));

@@ -1,12 +1,12 @@
 //! The threads that ship segments, and when they do.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::shipping::{Message, ObjectError, Shipped, Wanted};
-use drey_core::sorted::SortedMap;
 use drey_core::{GroupId, Term};
 use drey_node::backup::LedGroup;
 use drey_node::node::instruments::members;
@@ -46,7 +46,7 @@ pub(super) fn thread_of(group: GroupId) -> u32 {
 
 impl Job {
     pub(super) fn ship_logs(&self, number: u32) {
-        let mut states: SortedMap<GroupId, LogState> = SortedMap::new();
+        let mut states: BTreeMap<GroupId, LogState> = BTreeMap::new();
         while !self.has_stopped() {
             let all = if self.owns_fork() { locked(&self.led).clone() } else { Vec::new() };
             let is_urgent = all.iter().map(|led| led.unshipped_bytes).sum::<u64>() >= URGENT_BYTES;

@@ -12,7 +12,7 @@ use crate::{Context, Exit, Failure};
 
 /// Arguments of `drey admit`.
 #[derive(Debug, Args)]
-pub(crate) struct AdmitArgs {
+pub struct AdmitArgs {
     /// The SPIFFE ID of the certificate, or else its common name
     #[arg(required_unless_present = "certificate")]
     name: Option<String>,

@@ -14,7 +14,7 @@ use crate::buckets::update::parse_ttl_or_none;
 use crate::{Context, Failure};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum TokenChange {
+pub enum TokenChange {
     /// Change what an identity may do, also on its open connections
     Update(ChangeArgs),
     /// Give an identity a new token or password, and print the token
@@ -27,7 +27,7 @@ pub(crate) enum TokenChange {
 
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("change").required(true).multiple(true))]
-pub(crate) struct ChangeArgs {
+pub struct ChangeArgs {
     /// Name of the identity
     name: String,
     /// A further grant, as for `drey token create`; can be given several times
@@ -67,7 +67,7 @@ pub(crate) struct ChangeArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RotateArgs {
+pub struct RotateArgs {
     /// Name of the identity
     name: String,
     /// Take the new password from this file; - means stdin
@@ -82,7 +82,7 @@ pub(crate) struct RotateArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct CertificateArgs {
+pub struct CertificateArgs {
     /// The certificate, in PEM
     #[arg(required_unless_present = "serial", conflicts_with_all = ["serial", "name"])]
     file: Option<PathBuf>,

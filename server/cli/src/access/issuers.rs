@@ -14,7 +14,7 @@ use crate::{Context, Exit, Failure};
 const CA_FILE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum IssuerCommand {
+pub enum IssuerCommand {
     /// Accept the tokens of an identity provider, such as the service accounts of Kubernetes
     ///
     /// Its tokens have no rights until `drey issuer allow` gives them some.
@@ -39,7 +39,7 @@ pub(crate) enum IssuerCommand {
 const SETTINGS: [&str; 6] = ["url", "audience", "name_claim", "keys_url", "keys_file", "ca_file"];
 
 #[derive(Debug, Args)]
-pub(crate) struct Settings {
+pub struct Settings {
     /// Name of the issuer, which begins the names of its users in logs
     name: String,
     /// The claim `iss` of its tokens, below which its discovery document is
@@ -63,7 +63,7 @@ pub(crate) struct Settings {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct RuleName {
+pub struct RuleName {
     /// Name of the issuer
     name: String,
     /// A claim that a token must have, such as `sub=system:serviceaccount:shop:*`; can be given several times
@@ -75,7 +75,7 @@ pub(crate) struct RuleName {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct AllowArgs {
+pub struct AllowArgs {
     #[command(flatten)]
     rule: RuleName,
     /// A role that such a token has; can be given several times

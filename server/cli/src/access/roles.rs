@@ -8,7 +8,7 @@ use super::failed;
 use crate::{Context, Exit, Failure};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum RoleCommand {
+pub enum RoleCommand {
     /// Create a role
     Create {
         /// Name of the role

@@ -15,7 +15,7 @@ use crate::output::shell_word;
 use crate::{Context, Exit, Failure};
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum TenantCommand {
+pub enum TenantCommand {
     /// Create a team's bucket, quota and token, and print the settings of its clients
     ///
     /// The team administers its bucket, but cannot change the quota. `drey token` and `drey update` change a tenant later.
@@ -23,7 +23,7 @@ pub(crate) enum TenantCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     /// Name of both its bucket and its identity
     name: String,
     /// Maximum size of its keys and values, such as 10GiB

@@ -34,6 +34,9 @@ pub enum TokenCommand {
     Ls,
     /// Revoke a token, at once, on open connections, too
     Revoke(RevokeArgs),
+    /// The commands that change an identity.
+    #[command(flatten)]
+    Change(super::changes::TokenChange),
 }
 
 /// Arguments of `drey token create`.
@@ -135,6 +138,7 @@ impl<'a> From<&'a Token> for TokenLine<'a> {
 impl TokenCommand {
     pub(crate) async fn run(self, context: &mut Context) -> Result<(), Failure> {
         match self {
+            TokenCommand::Change(command) => command.run(context).await,
             TokenCommand::Create(args) => create(context, args).await,
             TokenCommand::Ls => ls(context).await,
             TokenCommand::Revoke(args) => revoke(context, &args).await,

@@ -85,9 +85,6 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
     {
         return Err(failure.with(of_prefix));
     }
-    if !args.accept_losses && !matches!(format, Format::Rows(RowFormat::Json)) {
-        refuse_flags(context, &bucket, &args.file).await?;
-    }
     let exported = match format {
         Format::Rows(format) => export_rows(context, args, format).await,
         Format::Rdb(dialect) => export_rdb(context, args, dialect).await,
@@ -106,10 +103,6 @@ pub(crate) async fn export(context: &mut Context, args: ExportArgs) -> Result<()
 
 /// Fails if a key of the bucket has flags.
 async fn refuse_flags(context: &Context, bucket: &str, file: &Path) -> Result<(), Failure> {
-    // If this fails, the export itself says why.
-    if !context.client.describe_bucket(bucket).await.is_ok_and(|described| described.has_flags) {
-        return Ok(());
-    }
     let flagged = first_flagged_key(&context.client.bucket(bucket), KeyRange::default()).await;
     let Some(key) = flagged.map_err(|error| failed(context, bucket, file, None, &error))? else { return Ok(()) };
     let why = format!("`{}` has flags of Consul, for which this format has no place", printable(&key));
@@ -226,6 +219,9 @@ async fn attempt(
     };
 
     let has_flags = context.client.describe_bucket(&name).await.is_ok_and(|described| described.has_flags);
+    if has_flags && format != RowFormat::Json && !args.accept_losses {
+        refuse_flags(context, &name, &path).await?;
+    }
     let source_of_flags = (has_flags && format == RowFormat::Json).then(|| context.client.bucket(&name));
 
     let cannot_write = |error: io::Error| Failure::local(&format!("cannot write {}", path.display()), &error);
@@ -318,6 +314,13 @@ async fn export_rdb(
         ));
     }
     let bucket = args.bucket.or_else(|| Some(implied_bucket()).filter(|name| *name != "default").map(str::to_owned));
+    // If the bucket cannot be described, the export itself says why.
+    if let Some(name) = &bucket
+        && !args.accept_losses
+        && context.client.describe_bucket(name).await.is_ok_and(|described| described.has_flags)
+    {
+        refuse_flags(context, name, &args.file).await?;
+    }
     let RdbExport { buckets, keys, notes, .. } = RdbExport::run(context, bucket, &args.file, dialect).await?;
     let output = &mut context.output;
     if args.file.as_os_str() == "-" {

@@ -16,7 +16,6 @@ use tempfile::SpooledTempFile;
 
 use super::export::failed;
 use super::export_format::is_gzip;
-use super::import::MARK;
 use crate::output::file::OutputFile;
 use crate::output::printable;
 use crate::output::progress::Progress;
@@ -188,10 +187,7 @@ impl<'a> RdbExport<'a> {
         {
             let now_ms = runtime::now().wall_ms;
             let expiry = |ttl_ms: Option<u64>| ttl_ms.map(|ttl_ms| now_ms + ttl_ms);
-            if chunk.entries.iter().any(|entry| entry.key == MARK) {
-                self.notes.push(format!("an import into `{bucket}` has not switched"));
-            }
-            for entry in chunk.entries.iter().filter(|entry| entry.key != MARK) {
+            for entry in &chunk.entries {
                 file.string(&entry.key, &entry.value, expiry(entry.ttl_ms))
                     .map_err(|error| self.cannot_write(error))?;
                 self.keys += 1;

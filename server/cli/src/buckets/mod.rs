@@ -17,7 +17,6 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use drey_client::proto::{Bucket, CreateBucketRequest};
 use drey_client::{Code, Error};
-use drey_core::sorted::IndirectSort;
 use drey_service::json::history::History;
 use drey_service::text::numbers::format_bytes;
 use drey_service::text::{duration, moment};
@@ -270,7 +269,7 @@ pub(crate) async fn ls(context: &mut Context, args: LsArgs) -> Result<(), Failur
         .list_buckets("")
         .await
         .map_err(|error| failed(context, "cannot list the buckets", "", &error))?;
-    buckets.indirect_sort_by(|left, right| left.name.cmp(&right.name));
+    buckets.sort_by(|left, right| left.name.cmp(&right.name));
     if context.output.is_json() {
         for bucket in &buckets {
             context.output.json(&BucketLine::from(bucket))?;

@@ -7,7 +7,7 @@ use crate::{Context, Failure};
 
 /// Arguments of `drey protect`.
 #[derive(Debug, Args)]
-pub(crate) struct ProtectArgs {
+pub struct ProtectArgs {
     /// Name of the bucket
     bucket: String,
     /// Lift the protection

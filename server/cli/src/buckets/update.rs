@@ -11,7 +11,7 @@ use crate::{Context, Failure};
 /// Arguments of `drey update`.
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("change").required(true).multiple(true))]
-pub(crate) struct UpdateArgs {
+pub struct UpdateArgs {
     /// Name of the bucket
     bucket: String,
     /// Time to live of keys that are written without one from now on, or `none`

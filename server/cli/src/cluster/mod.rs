@@ -15,6 +15,7 @@ use drey_client::proto::{
     JoinRequest, Member, RemoveRequest, RemoveResponse, StatusResponse, TransferLeaderRequest, member::Role,
 };
 use drey_client::{Client, Code};
+use drey_service::findings::finding_kinds;
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -40,7 +41,7 @@ pub enum ClusterCommand {
     /// Show the health of the cluster, its members, and the leader of each group
     ///
     /// The buckets are spread over several Raft groups. Each group has its own leader.
-    Cluster,
+    Cluster(ClusterArgs),
     /// Add a running node to the cluster
     ///
     /// The node must be empty and the only member of its own cluster.
@@ -61,17 +62,54 @@ pub enum ClusterCommand {
     Token(tokens::TokenCommand),
 }
 
+/// Arguments of `drey cluster`.
+#[derive(Debug, Args)]
+pub struct ClusterArgs {
+    /// Exit with 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable
+    #[arg(long)]
+    check: bool,
+    /// Like --check, and also exit with 3 if there is a finding
+    #[arg(long)]
+    strict: bool,
+    /// A kind of finding that --strict accepts, such as no_backup; can be repeated
+    #[arg(long, value_name = "KIND", requires = "strict", value_delimiter = ',')]
+    #[arg(value_parser = finding_kinds(), hide_possible_values = true)]
+    except: Vec<String>,
+    /// Exit with 0 if every group keeps its quorum without this member, and with 4 if not
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["check", "strict"])]
+    can_stop: Option<String>,
+    /// With --can-stop, wait until the member can stop, however long that takes
+    #[arg(long, requires = "can_stop", conflicts_with_all = ["check", "strict"])]
+    wait: bool,
+}
+
+impl ClusterArgs {
+    /// Returns whether the exit code answers a question.
+    pub(crate) fn has_verdict(&self) -> bool {
+        self.check || self.strict || self.can_stop.is_some()
+    }
+
+    async fn run(self, context: &mut Context) -> Result<Exit, Failure> {
+        if let Some(name) = self.can_stop {
+            return can_stop::CanStop { name, waits: self.wait }.answer(context).await;
+        }
+        let verdict = status::cluster(context, self.strict.then_some(&self.except[..])).await?;
+        Ok(if self.has_verdict() { verdict } else { Exit::Success })
+    }
+}
+
 impl ClusterCommand {
-    pub(crate) async fn run(self, context: &mut Context) -> Result<(), Failure> {
+    pub(crate) async fn run(self, context: &mut Context) -> Result<Exit, Failure> {
         match self {
             ClusterCommand::Node => status::node(context).await,
-            ClusterCommand::Cluster => status::cluster(context, None).await.map(drop),
+            ClusterCommand::Cluster(args) => return args.run(context).await,
             ClusterCommand::Join(args) => join(context, &args).await,
             ClusterCommand::Leave(args) => leave(context, &args).await,
             ClusterCommand::Remove(args) => remove(context, &args).await,
             ClusterCommand::Transfer(args) => transfer(context, &args).await,
             ClusterCommand::Token(command) => command.run(context).await,
         }
+        .map(|()| Exit::Success)
     }
 }
 

@@ -22,9 +22,9 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Arguments of `drey promote`.
 #[derive(Debug, Args)]
-pub(crate) struct PromoteArgs {
+pub struct PromoteArgs {
     /// The region, as its members name it with --region
-    #[arg(required_unless_present = "all", value_parser = crate::options::regions::parse)]
+    #[arg(required_unless_present = "all", value_parser = crate::options::start::parse_region)]
     region: Option<String>,
     /// Let the members of all regions vote again
     #[arg(long, conflicts_with_all = ["region", "force"])]
@@ -36,7 +36,7 @@ pub(crate) struct PromoteArgs {
     #[arg(long, requires = "force")]
     minority: bool,
     /// With --force, also if this other standby region does not answer; none of its members may have been promoted
-    #[arg(long, value_name = "REGION", requires = "force", value_parser = crate::options::regions::parse)]
+    #[arg(long, value_name = "REGION", requires = "force", value_parser = crate::options::start::parse_region)]
     without_region: Vec<String>,
     /// With --force, do not ask
     #[arg(long, requires = "force")]

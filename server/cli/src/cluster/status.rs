@@ -1,7 +1,8 @@
 //! `drey node` and `drey cluster`: the status of one node, and of the cluster as that node sees it.
 
+use std::collections::BTreeMap;
+
 use drey_client::proto::{Finding, StatusResponse};
-use drey_core::sorted::{IndirectSort, SortedMap};
 use drey_service::findings::findings_of_cluster;
 use drey_service::json::copies::{CopyView, WithCopies};
 use drey_service::json::regions::RegionView;
@@ -154,7 +155,7 @@ pub(crate) async fn cluster(context: &mut Context, accepted: Option<&[String]>) 
 
 /// Returns a line that names the members of each version, if they differ. An unknown version is empty.
 fn describe_versions<'a>(members: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
-    let mut names_by_version: SortedMap<&str, Vec<&str>> = SortedMap::new();
+    let mut names_by_version: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, version) in members.filter(|(_, version)| !version.is_empty()) {
         names_by_version.entry(version).or_default().push(name);
     }
@@ -186,7 +187,7 @@ fn merged(survey: &Survey) -> StatusResponse {
         status.copies.retain(|copy| copy.from != leader.node);
         status.copies.extend(leader.copies.iter().filter(|copy| copy.from == leader.node).cloned());
     }
-    status.copies.indirect_sort_by_key(|copy| (copy.group, copy.to));
+    status.copies.sort_by_key(|copy| (copy.group, copy.to));
     status
 }
 

@@ -1,11 +1,11 @@
 //! The statuses of all members at about the same moment. Only each member knows whether it is ready, and only
 //! a group's leader knows its followers.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drey_client::Client;
 use drey_client::proto::{GroupStatus, StatusResponse};
-use drey_core::sorted::SortedMap;
 use drey_service::text::numbers::format_bytes;
 use futures_util::future::join_all;
 
@@ -93,7 +93,7 @@ pub(super) fn lacks_space(status: &StatusResponse) -> bool {
 
 /// Returns one line for all groups that have the same problem, such as `groups 1, 4: n2 does not answer`.
 pub(super) fn summarize(problems: impl IntoIterator<Item = (u32, String)>) -> Vec<String> {
-    let mut groups_by_problem: SortedMap<String, Vec<String>> = SortedMap::new();
+    let mut groups_by_problem: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (group, problem) in problems {
         groups_by_problem.entry(problem).or_default().push(group.to_string());
     }

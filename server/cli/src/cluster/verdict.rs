@@ -1,8 +1,9 @@
 //! The health of a cluster in one line.
 
+use std::collections::BTreeSet;
+
 use drey_client::proto::member::Role;
 use drey_client::proto::{Member, StatusResponse};
-use drey_core::sorted::SortedSet;
 use drey_service::text::numbers::format_quantity;
 use serde::Serialize;
 
@@ -21,7 +22,7 @@ pub(super) struct Verdict {
 
 impl Verdict {
     /// Adds the kinds of the findings that `--strict` does not accept.
-    pub(super) fn with_findings(self, kinds: SortedSet<&str>) -> Verdict {
+    pub(super) fn with_findings(self, kinds: BTreeSet<&str>) -> Verdict {
         if kinds.is_empty() || self.exit != Exit::Success {
             return self;
         }

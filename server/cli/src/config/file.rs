@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use clap::Command;
-use drey_core::sorted::IndirectSort;
 
 use super::Table;
 use super::syntax::{Group, Value, parse};
@@ -36,7 +35,7 @@ impl ConfigFile {
     pub fn read(path: &Path, table: &Table) -> Result<ConfigFile, FileError> {
         let mut settings = Vec::new();
         parse(path).and_then(|content| flatten("", content, &mut settings)).map_err(|why| FileError(vec![why]))?;
-        settings.indirect_sort_by(|(one, _), (other, _)| one.cmp(other));
+        settings.sort_by(|(one, _), (other, _)| one.cmp(other));
         let (mut values, mut errors) = (BTreeMap::new(), Vec::new());
         for (name, value) in settings {
             let Some(setting) = table.find(&name.replace(['.', '_'], "-")) else {

@@ -10,7 +10,6 @@ use drey_tls::SecretSource;
 
 use super::startup::Startup;
 use super::{ConfigFile, Origins, Table};
-use crate::options::settings::Settings;
 use crate::{CommonArgs, StartArgs, TlsArgs};
 
 /// These values stand in for options that the file leaves open. No connection is made to the addresses.
@@ -42,7 +41,8 @@ pub(super) fn rehearse(file: &ConfigFile, table: &Table, machine: Machine) -> Re
         files.read_each().map_err(|error| error.to_string())?;
     }
     // The admission depends on the secret and the certificates, which options can give.
-    let settings = Settings { requires_admission: false, ..args.clone().into() };
+    let mut settings = args.clone();
+    settings.security.require_admission = false;
     let mut config = Startup::of(&settings, &common).map_err(|failure| failure.reasons())?.config;
     // The secret in this process's variables is not part of the file.
     config.cluster_secret = common.secret.cluster_secret_file.map(SecretSource::File);

@@ -8,7 +8,7 @@ use drey_node::runtime::{RuntimeChoice, RuntimeKind};
 use drey_node::{AnonymousClients, Config, FoundingMember};
 use drey_tls::ClusterSecret;
 
-use crate::options::settings::Settings;
+use crate::StartArgs;
 use crate::{CommonArgs, Engine, Exit, Failure, Runtime, read_token};
 
 /// What a node starts with.
@@ -25,7 +25,7 @@ impl Startup {
     ///
     /// # Errors
     /// The settings contradict each other, or the administrator's token is unusable.
-    pub fn of(args: &Settings, common: &CommonArgs) -> Result<Startup, Failure> {
+    pub fn of(args: &StartArgs, common: &CommonArgs) -> Result<Startup, Failure> {
         if args.name.is_none() && !args.initial_members.is_empty() {
             let why = "--initial-members needs --name, the name of this node in the list";
             return Err(refusal(Exit::Usage, why, "drey start --help"));
@@ -49,17 +49,17 @@ fn refusal(exit: Exit, why: &str, next: &str) -> Failure {
     Failure::new(exit, "the node cannot run", why, next)
 }
 
-fn check_security(args: &Settings, config: &Config) -> Result<(), Failure> {
+fn check_security(args: &StartArgs, config: &Config) -> Result<(), Failure> {
     let has_member_certificates = config.certificates.ca.is_some() && config.certificates.certificate.is_some();
-    if args.requires_admission && config.cluster_secret.is_none() && !has_member_certificates {
+    if args.security.require_admission && config.cluster_secret.is_none() && !has_member_certificates {
         let why = "--require-admission admits nodes by their certificates, so it needs --tls-ca and --tls-cert";
         return Err(refusal(Exit::Usage, why, "drey cert --help"));
     }
-    if args.requires_admission && args.insecure {
+    if args.security.require_admission && args.insecure {
         let why = "--insecure lets anybody act as a member, which --require-admission is meant to prevent";
         return Err(refusal(Exit::Usage, why, "drey start, with only one of them"));
     }
-    if let Some(path) = &args.audit_log {
+    if let Some(path) = &args.security.audit_log {
         let has_directory = path.parent().is_some_and(|parent| parent.as_os_str().is_empty() || parent.is_dir());
         if !has_directory || path.is_dir() {
             let why = format!("--audit-log needs a file in a directory that exists, and {} is none", path.display());
@@ -70,7 +70,7 @@ fn check_security(args: &Settings, config: &Config) -> Result<(), Failure> {
 }
 
 /// Fails if two options name the same port. All ports have the host of `--listen`.
-fn check_ports(args: &Settings) -> Result<(), Failure> {
+fn check_ports(args: &StartArgs) -> Result<(), Failure> {
     let main_port = args.listen.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
     let mut ports = Vec::from_iter(main_port.map(|port| ("--listen", port)));
     for (option, port) in args.further_ports() {
@@ -92,7 +92,7 @@ fn read_admin_token(path: &Path) -> Result<String, String> {
     }
 }
 
-fn node_config(args: &Settings, common: &CommonArgs) -> Config {
+fn node_config(args: &StartArgs, common: &CommonArgs) -> Config {
     let members = args
         .initial_members
         .iter()

@@ -1,9 +1,9 @@
 //! Finds environment variables that look like settings, and have no effect.
 
+use std::collections::BTreeSet;
 use std::env;
 
 use clap::Command;
-use drey_core::sorted::SortedSet;
 
 use crate::options::other_systems;
 
@@ -35,7 +35,7 @@ fn names_with(prefix: &str) -> Vec<String> {
     own.map(|(name, _)| crate::output::printable(name.as_bytes())).collect()
 }
 
-fn add_known(command: &Command, known: &mut SortedSet<String>) {
+fn add_known(command: &Command, known: &mut BTreeSet<String>) {
     for option in command.get_arguments() {
         let Some(variable) = option.get_env() else { continue };
         known.insert(variable.to_string_lossy().into_owned());
@@ -45,7 +45,7 @@ fn add_known(command: &Command, known: &mut SortedSet<String>) {
 
 /// Returns a warning for each variable that is nearly one of drey's. With `all`, also for any other with its prefix.
 pub(crate) fn of_drey(all: bool) -> Vec<String> {
-    let (set, mut known) = (names_with("DREY_"), SortedSet::from(WITHOUT_OPTION.map(str::to_owned)));
+    let (set, mut known) = (names_with("DREY_"), BTreeSet::from(WITHOUT_OPTION.map(str::to_owned)));
     if !set.is_empty() {
         add_known(&crate::command(), &mut known);
     }

@@ -1,12 +1,12 @@
 //! The table of settings, with their properties as clap knows them.
 
+use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::num::{IntErrorKind, ParseIntError};
 
 use clap::builder::StyledStr;
 use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, ArgAction, Args, Command, Error};
-use drey_core::sorted::SortedSet;
 use drey_service::Settings;
 
 use super::variables;
@@ -67,7 +67,7 @@ impl Table {
             others.map(move |other| (setting.key().min(other), setting.key().max(other))).collect::<Vec<_>>()
         });
         // Both may name the other.
-        pairs.collect::<SortedSet<_>>().into_iter()
+        pairs.collect::<BTreeSet<_>>().into_iter()
     }
 
     /// Returns the key that is most similar to an unknown one, which may be in a group.
@@ -153,8 +153,6 @@ impl<'a> Setting<'a> {
         let live = [LiveArgs::group_id(), Settings::group_id()];
         let groups = self.start.get_groups().filter(|group| live.iter().flatten().any(|id| id == group.get_id()));
         groups.flat_map(|group| group.get_args()).any(|id| id == self.arg.get_id())
-            // An option without a field belongs to no group.
-            || self.key() == crate::options::start::LEADER_PRIORITY
     }
 
     /// Checks whether the setting can have these values. The error says what would be valid.

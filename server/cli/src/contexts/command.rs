@@ -1,16 +1,19 @@
 //! `drey context`: saves, selects, lists and deletes contexts.
 
-use clap::{Command, Subcommand};
+use std::process::ExitCode;
+
+use clap::Subcommand;
 use serde::Serialize;
 
 use super::saved::{Connection, Saved};
 use super::{Given, NONE, files};
+use crate::context::exit_code;
 use crate::output::Output;
 use crate::{CommonArgs, Failure};
 
 const NAME_BYTES_MAX: usize = 64;
 
-const EXAMPLES: &str = "\
+pub(crate) const EXAMPLES: &str = "\
 Examples:
   drey context save prod --server n1:9000,n2:9000 --tls-ca ca.crt --token-file token
   drey cluster --context prod       Use it for one command
@@ -18,7 +21,7 @@ Examples:
   drey context use none             Use no context";
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum ContextCommand {
+pub enum ContextCommand {
     /// Save --server and the files of certificates, token and secret under a name
     ///
     /// Their variables count, too. An existing context keeps the options that you leave out.
@@ -43,11 +46,6 @@ pub(crate) enum ContextCommand {
         /// Name of the context
         name: String,
     },
-}
-
-pub(crate) fn definition() -> Command {
-    let command = ContextCommand::augment_subcommands(Command::new("context"));
-    command.about("Save the address and the credentials of a cluster under a name").after_help(EXAMPLES)
 }
 
 fn parse_name(name: &str) -> Result<String, String> {
@@ -135,4 +133,9 @@ fn list(output: &mut Output, saved: &Saved) -> std::io::Result<()> {
     } else {
         Ok(())
     }
+}
+
+/// Runs `drey context`.
+pub fn context(common: CommonArgs, given: Given, command: Option<ContextCommand>) -> ExitCode {
+    exit_code(command.unwrap_or(ContextCommand::Ls).run(common, given).map(|()| ExitCode::SUCCESS))
 }

@@ -55,7 +55,8 @@ pub(crate) fn replaces_variables() -> bool {
 }
 
 /// Which options the user has set, and how.
-pub(crate) struct Given {
+#[derive(Debug, Default)]
+pub struct Given {
     name: Option<String>,
     is_name_typed: bool,
     server: Option<ValueSource>,

@@ -34,7 +34,7 @@ Examples:
 A large collection has a temporary key, KEY.drey-copy-NUMBER, until it is complete.";
 
 #[derive(Debug, Args)]
-pub(crate) struct CopyArgs {
+pub struct CopyArgs {
     /// The bucket to read
     from: String,
     /// The bucket to write

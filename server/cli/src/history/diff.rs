@@ -48,7 +48,7 @@ pub(super) struct Selection {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct DiffArgs {
+pub struct DiffArgs {
     #[command(flatten)]
     selection: Selection,
     /// The earlier state: a version, or a time such as '10m ago'

@@ -37,7 +37,7 @@ Examples:
 WHEN is a version, `now`, a time such as '10m ago', or one such as 2026-12-24T18:30:00Z.";
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum HistoryCommand {
+pub enum HistoryCommand {
     /// List the versions of a key, or show and set the history of a bucket
     #[command(after_help = EXAMPLES)]
     History(HistoryArgs),
@@ -85,7 +85,7 @@ impl HistoryCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct HistoryArgs {
+pub struct HistoryArgs {
     /// The bucket
     bucket: String,
     /// List the versions of this key, newest first
@@ -111,7 +111,7 @@ pub(crate) struct HistoryArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct CompactArgs {
+pub struct CompactArgs {
     /// The bucket
     bucket: String,
     /// The first state to keep: a version, a time such as '10m ago', or now

@@ -19,7 +19,7 @@ use crate::{Context, Exit, Failure};
 const SHOWN_MAX: u64 = 50;
 
 #[derive(Debug, Args)]
-pub(crate) struct RevertArgs {
+pub struct RevertArgs {
     #[command(flatten)]
     selection: Selection,
     /// The state to return to: a version, or a time such as '10m ago'

@@ -1,7 +1,6 @@
 //! A served call in words. The texts come from a node, so the caller must make them printable.
 
 use drey_client::proto::{BusyClient, ServedCall};
-use drey_core::sorted::IndirectSort;
 
 use super::formats::latency;
 
@@ -39,7 +38,7 @@ pub(crate) fn time_spent(call: &ServedCall) -> String {
         (call.cluster_us.saturating_sub(call.sync_us), "cluster"),
         (call.duration_us.saturating_sub(call.waited_us.saturating_add(call.cluster_us)), "protocol"),
     ];
-    parts.indirect_sort_by_key(|(us, _)| std::cmp::Reverse(*us));
+    parts.sort_by_key(|(us, _)| std::cmp::Reverse(*us));
     let large = parts.into_iter().filter(|(us, _)| *us > call.duration_us / 10);
     large.map(|(us, part)| format!("{part} {}", latency(us))).collect::<Vec<_>>().join(", ")
 }

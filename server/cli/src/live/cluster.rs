@@ -3,11 +3,11 @@
 //! All calls go to one node, which forwards those about other members. If that node fails, the
 //! client continues with another one.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drey_client::proto::{ActivityStep, Finding, GroupStatus, Member, StatusResponse};
 use drey_client::{Client, Error};
-use drey_core::sorted::SortedMap;
 use drey_service::findings::findings_of_cluster;
 use tokio::sync::mpsc::Sender;
 use tokio::task::{AbortHandle, JoinSet};
@@ -27,7 +27,7 @@ pub(crate) struct Cluster {
     /// The status from the node that answered last.
     pub(crate) status: Option<StatusResponse>,
     /// The status from each member, by name.
-    views: SortedMap<String, StatusResponse>,
+    views: BTreeMap<String, StatusResponse>,
     pub(crate) series: Series,
     /// Why there is no current status.
     pub(crate) connection_error: Option<Error>,
@@ -98,7 +98,7 @@ impl Cluster {
 /// Sends updates about the cluster until the receiver is dropped.
 pub(crate) async fn watch<T: From<ClusterUpdate> + Send + 'static>(client: Client, sender: Sender<T>) {
     let mut tasks = JoinSet::new();
-    let mut watched: SortedMap<String, AbortHandle> = SortedMap::new();
+    let mut watched: BTreeMap<String, AbortHandle> = BTreeMap::new();
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {

@@ -1,10 +1,10 @@
 //! Merges the log lines and calls of all members into one stream.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use drey_client::proto::{TailItem, TailRequest};
 use drey_client::{Client, Code, Error};
-use drey_core::sorted::SortedMap;
 use tokio::sync::mpsc::Sender;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::sleep;
@@ -49,7 +49,7 @@ pub(crate) async fn watch(
 ) -> Result<(), Error> {
     let follows = request.follow.unwrap_or(true);
     let mut tasks = JoinSet::new();
-    let mut watched: SortedMap<String, AbortHandle> = SortedMap::new();
+    let mut watched: BTreeMap<String, AbortHandle> = BTreeMap::new();
     loop {
         let status = client.status().await;
         let reachable: Vec<String> = match status {

@@ -7,7 +7,6 @@ use clap::{Args, Subcommand, value_parser};
 use drey_client::proto::{CallsRequest, CallsResponse, KeySize, LargestKeysRequest};
 use drey_client::{Client, Error};
 use drey_core::name::BucketName;
-use drey_core::sorted::IndirectSort;
 use drey_service::json::calls::{CallsView, KeySizeView};
 use drey_service::text::numbers::{format_bytes, format_count, format_quantity};
 
@@ -19,7 +18,7 @@ use crate::{Context, Failure};
 
 // A doc comment would replace the first line of the program's help.
 #[derive(Debug, Subcommand)]
-pub(crate) enum LoadCommand {
+pub enum LoadCommand {
     /// Show the slowest calls, and the busiest keys and clients
     ///
     /// The calls are those of the last hour that took 10ms or more, on all nodes. The rates are estimates for the last
@@ -32,7 +31,7 @@ pub(crate) enum LoadCommand {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct CallsArgs {
+pub struct CallsArgs {
     /// Only this bucket; it can end with *
     #[arg(long, value_name = "BUCKET", value_parser = bucket_or_prefix)]
     bucket: Option<String>,
@@ -45,7 +44,7 @@ pub(crate) struct CallsArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct LargestArgs {
+pub struct LargestArgs {
     /// The bucket
     #[arg(default_value = "default")]
     bucket: String,
@@ -128,7 +127,7 @@ pub(crate) async fn largest_keys(
     while let Some(start) = next {
         let part = client.largest_keys(LargestKeysRequest { bucket: bucket.to_owned(), start, limit }).await?;
         largest.extend(part.keys);
-        largest.indirect_sort_by_key(|key| Reverse(key.bytes));
+        largest.sort_by_key(|key| Reverse(key.bytes));
         largest.truncate(limit as usize);
         examined += part.examined;
         next = part.next;

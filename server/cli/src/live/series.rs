@@ -3,10 +3,9 @@
 //! Each member reports its activity in steps, which do not start at the same time on all members.
 //! Therefore the totals of the cluster at a moment are the sum of the steps that contain it.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use drey_client::proto::ActivityStep;
-use drey_core::sorted::SortedMap;
 
 /// How many steps of each member are kept: five minutes.
 const STEPS_MAX: usize = 300;
@@ -17,7 +16,7 @@ const STEP_MS_MAX: u64 = 3_000;
 /// The latest steps of all members.
 #[derive(Debug, Default)]
 pub(crate) struct Series {
-    members: SortedMap<String, VecDeque<ActivityStep>>,
+    members: BTreeMap<String, VecDeque<ActivityStep>>,
 }
 
 /// The activity of one or more members at a moment.

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use drey_client::proto::{TailItem, TailRequest, TailResponse};
-use drey_core::sorted::IndirectSort;
 use drey_service::json::live::{DetailedEvent, EventView, detailed_events};
 use drey_service::text::duration;
 use nu_ansi_term::{Color, Style};
@@ -131,7 +130,7 @@ impl TailArgs {
                 Ok(None) | Err(_) => break,
             }
         }
-        earlier.indirect_sort_by_key(|(_, item)| item.at_ms);
+        earlier.sort_by_key(|(_, item)| item.at_ms);
         earlier.into_iter().try_for_each(|(member, item)| print(context, &member, vec![item], 0))
     }
 }

@@ -6,15 +6,13 @@
 //! - [`address`] parses addresses, and [`paths`] paths.
 
 pub(crate) mod address;
+mod apis;
 mod etcd_flags;
-pub(crate) mod etcd_limits;
 pub(crate) mod failover;
 pub(crate) mod other_systems;
 pub(crate) mod parse;
 pub(crate) mod paths;
-pub(crate) mod regions;
 mod security;
-pub(crate) mod settings;
 pub(crate) mod start;
 
 use std::time::Duration;
@@ -22,8 +20,19 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use drey_service::text::duration;
 
+use crate::access::admit::AdmitArgs;
 use crate::access::cert;
+use crate::access::issuers::IssuerCommand;
+use crate::access::roles::RoleCommand;
+use crate::access::tenants::TenantCommand;
 use crate::backup::{self, snapshot};
+use crate::buckets::import::CompareCommand;
+use crate::buckets::update::UpdateArgs;
+use crate::cluster::promote::PromoteArgs;
+use crate::contexts::command::ContextCommand;
+use crate::contexts::{self, Given};
+use crate::history::HistoryCommand;
+use crate::live::load::LoadCommand;
 use crate::output::Format;
 use crate::{
     BucketCommand, CertCommand, CheckArgs, ClusterCommand, CompletionsArgs, ConfigCommand, DemoArgs, KeyCommand,
@@ -44,6 +53,9 @@ pub struct Cli {
     /// The command.
     #[command(subcommand)]
     pub command: Command,
+    /// The options that the user has given, which a context does not replace.
+    #[arg(skip)]
+    pub given: Given,
 }
 
 const EXAMPLES: &str = "\
@@ -103,6 +115,15 @@ pub enum Command {
     Completions(CompletionsArgs),
     /// Write the man pages
     Man(ManArgs),
+    /// Save the address and the credentials of a cluster under a name
+    #[command(after_help = contexts::command::EXAMPLES)]
+    Context {
+        /// Without one, it lists the contexts.
+        #[command(subcommand)]
+        command: Option<ContextCommand>,
+    },
+    /// Print the version of this program, its commit and its data format
+    Version,
     /// Print a page of the reference in docs/.
     #[command(hide = true)]
     Reference(ReferenceArgs),
@@ -133,6 +154,33 @@ pub enum ClientCommand {
     /// About what the cluster does now.
     #[command(flatten)]
     Live(LiveCommand),
+    /// About the load of the cluster.
+    #[command(flatten)]
+    Load(LoadCommand),
+    /// About the history of buckets.
+    #[command(flatten)]
+    History(HistoryCommand),
+    /// `drey compare`.
+    #[command(flatten)]
+    Compare(CompareCommand),
+    /// Change the maximum size, the default TTL or the eviction policy of a bucket
+    Update(UpdateArgs),
+    /// Manage roles, which are named sets of grants
+    #[command(subcommand)]
+    Role(RoleCommand),
+    /// Manage identity providers, whose JSON Web Tokens serve as tokens and passwords
+    #[command(subcommand)]
+    Issuer(IssuerCommand),
+    /// Set up a team with its own bucket
+    #[command(subcommand)]
+    Tenant(TenantCommand),
+    /// Let a node with this certificate join a cluster that has certificates and no secret
+    Admit(AdmitArgs),
+    /// Make a region the one that votes
+    ///
+    /// The members of other regions become standby members. The command waits until the region has caught up, and loses
+    /// nothing. Once the promotion has begun, it continues without the command. --force is only for a primary region that is lost.
+    Promote(PromoteArgs),
     /// `drey config reload`, which [`ConfigCommand`] declares.
     #[command(skip)]
     ReloadConfig,

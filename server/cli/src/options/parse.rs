@@ -5,24 +5,18 @@ use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use clap::error::ErrorKind;
-use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Error, FromArgMatches, Subcommand};
+use clap::{Arg, ArgMatches, Command, CommandFactory, Error, FromArgMatches, Subcommand};
 
 use super::{other_systems, paths};
 use crate::buckets::import::CompareCommand;
-use crate::cluster::can_stop::CanStop;
 use crate::config::command::ConfigCommand;
 use crate::config::{ConfigFile, Origins, Table, stray_variables, variables};
-use crate::contexts::command::ContextCommand;
 use crate::contexts::{self, Given};
 use crate::habits::lines;
 use crate::history::HistoryCommand;
 use crate::live::load::LoadCommand;
-use crate::manage::ManageCommand;
 use crate::output::note;
-use crate::{
-    BucketCommand, Cli, ClusterCommand, CommonArgs, Exit, Failure, KeyCommand, LiveCommand, StartArgs, version,
-};
-use drey_service::findings::finding_kinds;
+use crate::{BucketCommand, Cli, ClusterCommand, Exit, Failure, KeyCommand, LiveCommand, StartArgs, version};
 
 /// The start of clap's own hint, which is replaced by a command to try.
 const HINT: &str = "For more information, try";
@@ -117,103 +111,9 @@ pub fn command() -> Command {
     local.fold(drey, |drey, (path, hidden)| change_command(drey, path, |command| command.args(hidden.clone())))
 }
 
-/// Returns [`Cli`] with the parts that its types cannot get, because programs match them
-/// exhaustively.
+/// Returns [`Cli`] with what is known only when the program runs.
 pub(crate) fn definition() -> Command {
-    let check = Arg::new("check").long("check").action(ArgAction::SetTrue).help_heading(None);
-    let check = check.help("Exit with 0 if the cluster is healthy, 3 if it is degraded, and 4 if it is unavailable");
-    let strict = Arg::new("strict").long("strict").action(ArgAction::SetTrue).help_heading(None);
-    let strict = strict.help("Like --check, and also exit with 3 if there is a finding");
-    let except = Arg::new("except").long("except").value_name("KIND").requires("strict").help_heading(None);
-    let except =
-        except.action(ArgAction::Append).value_delimiter(',').value_parser(finding_kinds()).hide_possible_values(true);
-    let except = except.help("A kind of finding that --strict accepts, such as no_backup; can be repeated");
-    let can_stop = Arg::new("can-stop").long("can-stop").value_name("NAME").help_heading(None);
-    let can_stop = can_stop.conflicts_with_all(["check", "strict"]);
-    let can_stop = can_stop.help("Exit with 0 if every group keeps its quorum without this member, and with 4 if not");
-    let wait = Arg::new("wait").long("wait").action(ArgAction::SetTrue).requires("can-stop").help_heading(None);
-    let wait = wait.conflicts_with_all(["check", "strict"]);
-    let wait = wait.help("With --can-stop, wait until the member can stop, however long that takes");
-    let drey = Cli::command().arg(contexts::option()).subcommand(contexts::command::definition());
-    let drey = CompareCommand::augment_subcommands(HistoryCommand::augment_subcommands(drey));
-    let drey = version::add_to(ManageCommand::add_to(LoadCommand::augment_subcommands(drey)));
-    paths::expand_in(drey.mut_subcommand("cluster", |cluster| cluster.args([check, strict, except, can_stop, wait])))
-}
-
-/// A valid command line.
-enum Parsed {
-    Cli(Box<Cli>, Given),
-    /// With `--strict`, it has the kinds of findings that are accepted.
-    CheckCluster(CommonArgs, Given, Option<Vec<String>>),
-    CanStop(CommonArgs, Given, CanStop),
-    Load(CommonArgs, Given, LoadCommand),
-    Context(CommonArgs, Given, ContextCommand),
-    History(CommonArgs, Given, HistoryCommand),
-    Compare(CommonArgs, Given, CompareCommand),
-    Manage(CommonArgs, Given, ManageCommand),
-    Version(CommonArgs),
-}
-
-impl Parsed {
-    /// Applies the context. Runs the commands that [`Cli`] does not have, and returns their exit code.
-    fn finish(self) -> Result<Result<Cli, Exit>, Failure> {
-        match self {
-            Parsed::Cli(mut cli, given) => {
-                let Cli { common, command } = &mut *cli;
-                match command {
-                    crate::Command::Bench(args) => {
-                        common.server = args.endpoints.iter().flat_map(|it| super::address::parse(it)).collect();
-                        given.apply(common)?;
-                        args.endpoints.clone_from(&common.server);
-                    }
-                    crate::Command::Client(_)
-                    | crate::Command::Shell
-                    | crate::Command::Config(ConfigCommand::Reload) => given.apply(common)?,
-                    _ => {}
-                }
-                Ok(Ok(*cli))
-            }
-            Parsed::CheckCluster(mut common, given, accepted) => {
-                given.apply(&mut common)?;
-                let check = async |it: &mut _| crate::cluster::status::cluster(it, accepted.as_deref()).await;
-                crate::context::run_with(&common, false, check).map(Err)
-            }
-            Parsed::CanStop(mut common, given, question) => {
-                given.apply(&mut common)?;
-                crate::context::run_with(&common, false, async |it| question.answer(it).await).map(Err)
-            }
-            Parsed::Load(mut common, given, command) => {
-                given.apply(&mut common)?;
-                match crate::context::run_with(&common, false, async |it| command.run(it).await) {
-                    Err(failure) if !failure.is_closed_pipe() => Err(failure),
-                    _ => Ok(Err(Exit::Success)),
-                }
-            }
-            Parsed::History(mut common, given, command) => {
-                given.apply(&mut common)?;
-                // A revert whose output was cut off has not written its changes.
-                let only_prints = !matches!(command, HistoryCommand::Revert(_) | HistoryCommand::Copy(_));
-                match crate::context::run_with(&common, command.makes_many_calls(), async |it| command.run(it).await) {
-                    Err(failure) if !(failure.is_closed_pipe() && only_prints) => Err(failure),
-                    _ => Ok(Err(Exit::Success)),
-                }
-            }
-            Parsed::Compare(mut common, given, command) => {
-                given.apply(&mut common)?;
-                crate::context::run_with(&common, true, async |it| Box::pin(command.run(it)).await)
-                    .map(|()| Err(Exit::Success))
-            }
-            Parsed::Manage(mut common, given, command) => {
-                given.apply(&mut common)?;
-                crate::context::run_with(&common, false, async |it| command.run(it).await).map(|()| Err(Exit::Success))
-            }
-            Parsed::Version(common) => match version::print(&common) {
-                Err(failure) if !failure.is_closed_pipe() => Err(failure),
-                _ => Ok(Err(Exit::Success)),
-            },
-            Parsed::Context(common, given, command) => command.run(common, given).map(|()| Err(Exit::Success)),
-        }
-    }
+    paths::expand_in(Cli::command().arg(contexts::option()).version(version::text()))
 }
 
 /// Changes the command with this path, such as `config show`.
@@ -232,42 +132,10 @@ enum Refusal {
     Settings(Failure),
 }
 
-fn read(words: &[OsString]) -> Result<Parsed, Refusal> {
+fn read(words: &[OsString]) -> Result<Cli, Refusal> {
     let mut command = variables::prepare(command());
     let mut matches = matches(&mut command, words)?;
-    let (given, common) = (Given::of(&matches), || CommonArgs::from_arg_matches(&matches).map_err(Refusal::Line));
-    if let Some(asked) = ManageCommand::find(&matches) {
-        return Ok(Parsed::Manage(common()?, given, asked.map_err(Refusal::Line)?));
-    }
-    match matches.subcommand() {
-        Some(("cluster", options)) if options.get_flag("check") || options.get_flag("strict") => {
-            let accepted = options.get_many("except").into_iter().flatten().cloned();
-            return Ok(Parsed::CheckCluster(common()?, given, options.get_flag("strict").then(|| accepted.collect())));
-        }
-        Some(("cluster", options)) if options.contains_id("can-stop") => {
-            let name = options.get_one::<String>("can-stop").cloned().unwrap_or_default();
-            return Ok(Parsed::CanStop(common()?, given, CanStop { name, waits: options.get_flag("wait") }));
-        }
-        Some((name, _)) if LoadCommand::has_subcommand(name) => {
-            let asked = LoadCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;
-            return Ok(Parsed::Load(common()?, given, asked));
-        }
-        Some((name, _)) if HistoryCommand::has_subcommand(name) => {
-            let asked = HistoryCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;
-            return Ok(Parsed::History(common()?, given, asked));
-        }
-        Some((name, _)) if CompareCommand::has_subcommand(name) => {
-            let asked = CompareCommand::from_arg_matches(&matches).map_err(Refusal::Line)?;
-            return Ok(Parsed::Compare(common()?, given, asked));
-        }
-        Some(("version", _)) => return Ok(Parsed::Version(common()?)),
-        Some(("context", options)) => {
-            let asked =
-                options.subcommand().map_or(Ok(ContextCommand::Ls), |_| ContextCommand::from_arg_matches(options));
-            return Ok(Parsed::Context(common()?, given, asked.map_err(Refusal::Line)?));
-        }
-        _ => {}
-    }
+    let given = Given::of(&matches);
     let mut origins = None;
     if let Some((path, options)) = start_options(&matches) {
         let table = Table::new(self::command());
@@ -293,7 +161,8 @@ fn read(words: &[OsString]) -> Result<Parsed, Refusal> {
     if let (Some(args), Some(origins)) = (start_args(&mut cli), origins) {
         args.origins = origins;
     }
-    Ok(Parsed::Cli(Box::new(cli), given))
+    cli.given = given;
+    Ok(cli)
 }
 
 fn matches(command: &mut Command, words: &[OsString]) -> Result<ArgMatches, Refusal> {
@@ -329,35 +198,46 @@ fn read_file(path: &Path, table: &Table) -> Result<ConfigFile, Refusal> {
 /// Parses the options of `drey start` again. The environment variables are the same, but the
 /// configuration file may have changed.
 pub fn parse_start_args(words: &[OsString]) -> Result<StartArgs, String> {
-    let parsed = read(words).map_err(|refusal| match refusal {
+    let mut cli = read(words).map_err(|refusal| match refusal {
         Refusal::Line(error) => error.to_string(),
         Refusal::Settings(failure) => failure.reason(),
     })?;
-    let args = if let Parsed::Cli(mut cli, _) = parsed { start_args(&mut cli).cloned() } else { None };
-    args.ok_or_else(|| "the command does not start a node".to_owned())
+    start_args(&mut cli).cloned().ok_or_else(|| "the command does not start a node".to_owned())
 }
 
 /// Parses the command line, with the program's name first. If it is invalid or asks for help, this
-/// prints the message and returns the exit code. It does the same for `drey context` and
-/// `drey cluster --check`, after it has run them.
+/// prints the message and returns the exit code.
 pub fn parse(words: Vec<OsString>) -> Result<Cli, Exit> {
-    let parsed = read_or_translate(&words)?;
+    let mut cli = read_or_translate(&words)?;
     // A node writes its warnings to its log.
-    if !matches!(&parsed, Parsed::Cli(cli, _) if matches!(cli.command, crate::Command::Start(_))) {
+    if !matches!(cli.command, crate::Command::Start(_)) {
         stray_variables::of_drey(false)
             .iter()
             .for_each(|warning| drop(writeln!(std::io::stderr(), "warning: {warning}")));
     }
     note::report(lines::put_without_bucket(&words));
-    parsed.finish().unwrap_or_else(|failure| Err(report(Refusal::Settings(failure), &words)))
+    apply_context(&mut cli).map_err(|failure| report(Refusal::Settings(failure), &words))?;
+    Ok(cli)
 }
 
-/// Like [`parse`], but runs nothing, and applies no context.
-pub(crate) fn parse_command(words: &[OsString]) -> Result<Option<crate::Command>, Exit> {
-    Ok(if let Parsed::Cli(cli, _) = read_or_translate(words)? { Some(cli.command) } else { None })
+/// Gives a command that talks to a cluster the options of its context.
+fn apply_context(Cli { common, command, given }: &mut Cli) -> Result<(), Failure> {
+    match command {
+        crate::Command::Bench(args) => {
+            common.server = args.endpoints.iter().flat_map(|it| super::address::parse(it)).collect();
+            given.apply(common)?;
+            args.endpoints.clone_from(&common.server);
+            Ok(())
+        }
+        crate::Command::Client(_) | crate::Command::Shell | crate::Command::Config(ConfigCommand::Reload) => {
+            given.apply(common)
+        }
+        _ => Ok(()),
+    }
 }
 
-fn read_or_translate(words: &[OsString]) -> Result<Parsed, Exit> {
+/// Like [`parse`], but applies no context.
+pub(crate) fn read_or_translate(words: &[OsString]) -> Result<Cli, Exit> {
     let error = match read(words) {
         Ok(parsed) => return Ok(parsed),
         Err(Refusal::Line(error)) => error,

@@ -8,19 +8,24 @@ use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
-use clap::{Arg, Args, ValueEnum};
+use clap::builder::BoolishValueParser;
+use clap::{Args, ValueEnum, value_parser};
 use drey_core::raft::LEADER_PRIORITY_DEFAULT;
+use drey_core::system::regions::check_region;
 use drey_node::MEMORY_BUDGET_MIN;
+use drey_service::access::AccessSettings;
 use drey_service::budgets::script_time::SCRIPT_TIME_MAX;
 use drey_service::logging::{Levels, LogFormat};
 use drey_service::text::duration::Interval;
 
 use super::address;
+use super::apis::ApiArgs;
+use super::failover::FailoverArgs;
+use super::security::SecurityArgs;
 use crate::config::Origins;
 
 /// The options of a node.
 #[derive(Debug, Clone, Args)]
-#[command(arg = memory_option(), arg = max_script_time_option(), args = options_by_topic())]
 pub struct StartArgs {
     /// Configuration file in TOML or YAML; options and variables override it
     #[arg(long, env = "DREY_CONFIG", value_name = "FILE", hide_env_values = true)]
@@ -152,6 +157,34 @@ pub struct StartArgs {
     /// Limits for clients, which can change as well.
     #[command(flatten)]
     pub budgets: drey_service::Settings,
+    /// Memory budget, into which all limits are fitted [default: the least of the cgroup, RLIMIT_DATA and the machine]
+    #[arg(long, env = "DREY_MEMORY", value_name = "BYTES", value_parser = parse_memory, hide_env_values = true)]
+    pub memory: Option<u64>,
+    /// Time limit of a Redis script that a client sends to this node; from 100ms to 1m
+    #[arg(long, env = "DREY_MAX_SCRIPT_TIME", value_name = "TIME", default_value = "5s", hide_env_values = true)]
+    #[arg(value_parser = parse_script_time)]
+    pub max_script_time: Duration,
+    /// Further port, which serves only the metrics and the probes, without TLS or a token
+    #[arg(long, env = "DREY_METRICS_PORT", value_name = "PORT", hide_env_values = true, help_heading = "Operation")]
+    #[arg(value_parser = value_parser!(u16).range(1..))]
+    pub metrics_port: Option<u16>,
+    /// Region of this node; after `drey promote`, only the members of that region vote
+    #[arg(long, env = "DREY_REGION", value_name = "NAME", hide_env_values = true, help_heading = "Regions")]
+    #[arg(value_parser = parse_region)]
+    pub region: Option<String>,
+    /// If a forced promotion has fenced this node, give up its data and join again as a standby member
+    #[arg(long, env = "DREY_REJOIN", value_parser = BoolishValueParser::new(), hide_env_values = true)]
+    #[arg(help_heading = "Regions")]
+    pub rejoin: bool,
+    /// The options for Sentinel and Redis Cluster.
+    #[command(flatten)]
+    pub failover: FailoverArgs,
+    /// The options for the APIs of etcd and Consul.
+    #[command(flatten)]
+    pub apis: ApiArgs,
+    /// The options for logins, admissions, the audit log and TLS.
+    #[command(flatten)]
+    pub security: SecurityArgs,
     /// Stop when this process, the parent, ends
     #[arg(long, value_name = "PID", hide = true)]
     pub parent: Option<u32>,
@@ -161,38 +194,31 @@ pub struct StartArgs {
 }
 
 impl StartArgs {
-    /// Returns the value of `--memory` in bytes, if it is set.
-    pub fn memory(&self) -> Option<u64> {
-        self.value(MEMORY, parse_memory)
+    /// Returns the ports that the node opens beside that of `--listen`, with their options.
+    pub fn further_ports(&self) -> impl Iterator<Item = (&'static str, u16)> {
+        let ports = [
+            ("--sentinel-port", self.failover.sentinel_port),
+            ("--redis-cluster-port", self.failover.cluster_port),
+            ("--metrics-port", self.metrics_port),
+        ];
+        ports.into_iter().filter_map(|(option, port)| Some((option, port?)))
+    }
+
+    /// Returns the settings of the service for logins, audits and the node's own addresses.
+    pub fn access(&self) -> AccessSettings {
+        let FailoverArgs { advertise, cluster_advertise, sentinel_advertise, .. } = &self.failover;
+        let advertised = [&self.advertise, advertise, cluster_advertise, sentinel_advertise].into_iter().flatten();
+        AccessSettings {
+            login_ttl_ms: self.security.login_ttl_ms,
+            audited: self.security.audit_writes.clone().unwrap_or_default(),
+            audited_reads: self.security.audit_reads.clone().unwrap_or_default(),
+            addresses: [&self.listen].into_iter().chain(advertised).cloned().collect(),
+        }
     }
 }
 
-/// Returns the options that [`StartArgs`] has no fields for, under the headings of the help and of the manual.
-fn options_by_topic() -> Vec<Arg> {
-    let topics = [
-        ("Operation", vec![metrics_port_option()]),
-        ("Regions", super::regions::options().into()),
-        ("Failover for Redis clients", super::failover::options().into()),
-        ("The APIs of etcd and Consul", super::etcd_limits::options().into()),
-        ("The APIs of etcd and Consul", vec![consul_datacenter_option()]),
-        ("Security", super::security::options().into()),
-    ];
-    let headed =
-        |(heading, options): (&'static str, Vec<Arg>)| options.into_iter().map(move |it| it.help_heading(heading));
-    topics.into_iter().flat_map(headed).collect()
-}
-
-const MEMORY: &str = "memory";
-
-/// Defines `--memory`.
-fn memory_option() -> Arg {
-    Arg::new(MEMORY)
-        .long(MEMORY)
-        .env("DREY_MEMORY")
-        .hide_env_values(true)
-        .value_name("BYTES")
-        .value_parser(parse_memory)
-        .help("Memory budget, into which all limits are fitted [default: the least of the cgroup, RLIMIT_DATA and the machine]")
+pub(crate) fn parse_region(text: &str) -> Result<String, String> {
+    check_region(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
 }
 
 fn parse_memory(text: &str) -> Result<u64, String> {
@@ -202,75 +228,20 @@ fn parse_memory(text: &str) -> Result<u64, String> {
     }
 }
 
-pub(super) const MAX_SCRIPT_TIME: &str = "max-script-time";
-
 /// The lowest time limit of scripts. Their compilation counts, too.
 const SCRIPT_TIME_MIN: Duration = Duration::from_millis(100);
 
-/// Defines `--max-script-time`.
-fn max_script_time_option() -> Arg {
-    Arg::new(MAX_SCRIPT_TIME)
-        .long(MAX_SCRIPT_TIME)
-        .env("DREY_MAX_SCRIPT_TIME")
-        .hide_env_values(true)
-        .value_name("TIME")
-        .default_value("5s")
-        .value_parser(parse_script_time)
-        .help("Time limit of a Redis script that a client sends to this node; from 100ms to 1m")
-}
-
-pub(super) fn parse_script_time(text: &str) -> Result<Duration, String> {
+fn parse_script_time(text: &str) -> Result<Duration, String> {
     match drey_service::text::duration::parse(text)? {
         time if (SCRIPT_TIME_MIN..=SCRIPT_TIME_MAX).contains(&time) => Ok(time),
         _ => Err("write a time from 100ms to 1m".to_owned()),
     }
 }
 
-pub(super) const METRICS_PORT: &str = "metrics-port";
-
-pub(super) const CONSUL_DATACENTER: &str = "consul-datacenter";
-
-/// Defines `--consul-datacenter`.
-fn consul_datacenter_option() -> clap::Arg {
-    clap::Arg::new(CONSUL_DATACENTER)
-        .long(CONSUL_DATACENTER)
-        .env("DREY_CONSUL_DATACENTER")
-        .hide_env_values(true)
-        .value_name("NAME")
-        .default_value(drey_service::keyspace::consul::DEFAULT_DATACENTER)
-        .value_parser(clap::builder::NonEmptyStringValueParser::new())
-        .help("Datacenter of Consul's API; calls for any other are refused")
-}
-
-/// Defines `--metrics-port`.
-fn metrics_port_option() -> Arg {
-    Arg::new(METRICS_PORT)
-        .long(METRICS_PORT)
-        .env("DREY_METRICS_PORT")
-        .hide_env_values(true)
-        .value_name("PORT")
-        .value_parser(clap::value_parser!(u16).range(1..))
-        .help("Further port, which serves only the metrics and the probes, without TLS or a token")
-}
-
-pub(crate) const LEADER_PRIORITY: &str = "leader-priority";
-
-/// Defines `--leader-priority`.
-fn leader_priority_option() -> Arg {
-    Arg::new(LEADER_PRIORITY)
-        .long(LEADER_PRIORITY)
-        .env("DREY_LEADER_PRIORITY")
-        .hide_env_values(true)
-        .value_name("NUMBER")
-        .default_value(LEADER_PRIORITY_DEFAULT.to_string())
-        .value_parser(clap::value_parser!(u8))
-        .help("The healthy voters with the highest priority lead the groups; from 0 to 255")
-}
-
 /// The options that a running node takes over when it reads its configuration file again, besides
 /// the limits for clients.
 #[derive(Debug, Clone, Args)]
-#[command(next_help_heading = "Operation", arg = leader_priority_option())]
+#[command(next_help_heading = "Operation")]
 pub struct LiveArgs {
     /// What to log: error, warn, info, debug, trace or off; also for parts: info,drey_io=debug
     #[arg(long, env = "DREY_LOG_LEVEL", value_name = "LEVEL", default_value = "info", value_parser = Levels::parse, hide_env_values = true)]
@@ -293,6 +264,9 @@ pub struct LiveArgs {
     /// Time that the cluster waits for a new member to start
     #[arg(long, env = "DREY_JOIN_TIMEOUT", value_name = "TIME", default_value = "10m", value_parser = parse_join_timeout, hide_env_values = true)]
     pub join_timeout: Duration,
+    /// The healthy voters with the highest priority lead the groups; from 0 to 255
+    #[arg(long, env = "DREY_LEADER_PRIORITY", value_name = "NUMBER", default_value_t = LEADER_PRIORITY_DEFAULT, hide_env_values = true)]
+    pub leader_priority: u8,
 }
 
 /// The shortest timeout for a new member to start.

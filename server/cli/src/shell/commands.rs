@@ -1,12 +1,10 @@
 //! The Redis commands that the node supports, and drey's own, for help, hints and completion.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use clap::Subcommand;
-use drey_core::sorted::SortedMap;
 use redis_protocol::resp2::types::OwnedFrame;
-
-use crate::history::HistoryCommand;
 
 /// The maximum width of the list of commands.
 const WIDTH: usize = 78;
@@ -15,10 +13,8 @@ const WIDTH: usize = 78;
 static OWN: LazyLock<Vec<Command>> = LazyLock::new(|| {
     let drey = crate::command();
     let is_of_cluster = |name: &str| {
-        crate::ClientCommand::has_subcommand(name)
-            // In the shell, `copy` is that of Redis.
-            || (HistoryCommand::has_subcommand(name) && name != "copy")
-            || matches!(name, "bench" | "compare")
+        // In the shell, `copy` is that of Redis.
+        (crate::ClientCommand::has_subcommand(name) && name != "copy") || name == "bench"
     };
     let own = drey.get_subcommands().filter(|own| is_of_cluster(own.get_name())).map(|own| Command {
         name: own.get_name().to_owned(),
@@ -47,7 +43,7 @@ pub(super) struct Argument {
 
 /// All commands, by name.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Commands(SortedMap<String, Command>);
+pub(super) struct Commands(BTreeMap<String, Command>);
 
 /// Returns the fields of a map, which the protocol sends as an array of names and values.
 fn fields(frame: &OwnedFrame) -> impl Iterator<Item = (String, &OwnedFrame)> {
@@ -121,7 +117,7 @@ impl Commands {
     }
 
     fn list(&self) -> String {
-        let mut groups = SortedMap::<&str, Vec<&str>>::new();
+        let mut groups = BTreeMap::<&str, Vec<&str>>::new();
         for command in self.0.values() {
             groups.entry(&command.group).or_default().push(&command.name);
         }

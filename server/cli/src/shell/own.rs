@@ -16,7 +16,7 @@ use signal_hook::consts::SIGINT;
 use super::confirm;
 use crate::config::variables;
 use crate::keys::key_path::SELECTED_VARIABLE;
-use crate::options::parse::parse_command;
+use crate::options::parse::read_or_translate;
 use crate::{BucketCommand, ClientCommand, CommonArgs, Exit, Failure, KeyCommand, contexts};
 
 pub(super) struct OwnCommands<'a> {
@@ -40,8 +40,8 @@ impl<'a> OwnCommands<'a> {
     pub(super) fn run(&self, words: &[Bytes], bucket: &str) -> Result<Exit, Failure> {
         let words = words.iter().map(|word| OsString::from_vec(word.to_vec()));
         let line: Vec<OsString> = std::iter::once("drey".into()).chain(words).collect();
-        let question = match parse_command(&line) {
-            Ok(Some(crate::Command::Client(command))) => question_before(&command, bucket),
+        let question = match read_or_translate(&line).map(|cli| cli.command) {
+            Ok(crate::Command::Client(command)) => question_before(&command, bucket),
             Ok(_) => None,
             Err(exit) => return Ok(exit),
         };

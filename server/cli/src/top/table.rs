@@ -4,7 +4,6 @@
 use std::cmp::Ordering;
 
 use bytes::Bytes;
-use drey_core::sorted::IndirectSort;
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
@@ -142,7 +141,7 @@ impl TableState {
     /// Sorts the rows as the user chose.
     pub(super) fn sort(&self, table: &mut Table) {
         if let Some(column) = self.sorted_by.checked_sub(1) {
-            table.rows.indirect_sort_by(|one, other| match (one.cells.get(column), other.cells.get(column)) {
+            table.rows.sort_by(|one, other| match (one.cells.get(column), other.cells.get(column)) {
                 (Some(one), Some(other)) => compare(one, other),
                 _ => Ordering::Equal,
             });

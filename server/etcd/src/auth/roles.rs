@@ -2,14 +2,12 @@
 
 use bytes::Bytes;
 use drey_core::name::KeyRange;
-use drey_core::sorted::IndirectSort;
 use drey_core::system::Identities;
 use drey_core::system::access::{Buckets, KeyGrant, Level, RecordName, Role, User};
 use drey_etcd_api::{
     EmptyRequest, GrantPermissionRequest, HeaderResponse, KeyPermission, NameRequest, PermissionType, RoleRequest,
     RoleResponse, RolesResponse,
 };
-use drey_service::Backend;
 use drey_service::keyspace::Keyspace;
 
 use super::{ROOT, change};
@@ -71,7 +69,7 @@ pub(crate) async fn get(keyspace: Keyspace<'_>, RoleRequest { role, .. }: RoleRe
     };
     let grants = role.grants.iter().filter(|grant| grant.buckets.contains(keyspace.name.as_str()));
     let mut perm: Vec<_> = grants.map(permission_of).collect();
-    perm.indirect_sort_by(|one, other| one.key.cmp(&other.key));
+    perm.sort_by(|one, other| one.key.cmp(&other.key));
     Ok(RoleResponse { header: local_header(keyspace).await?, perm })
 }
 

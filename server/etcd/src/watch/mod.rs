@@ -6,7 +6,7 @@
 
 mod watcher;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::{Context, Poll};
@@ -15,7 +15,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_core::operation::ReadMode;
 use drey_core::operation::keyspace::Header;
-use drey_core::sorted::SortedMap;
 use drey_core::{Error, Version};
 use drey_etcd_api::{WatchCreateRequest, WatchRequest, WatchResponse};
 use drey_node::runtime::{self, Sleep};
@@ -49,7 +48,7 @@ pub(crate) struct WatchStream {
     context: StreamContext,
     /// None after the client has closed its side.
     requests: Option<stream::BoxedLocal<Served<WatchRequest>>>,
-    slots: SortedMap<i64, Slot>,
+    slots: BTreeMap<i64, Slot>,
     /// See [`WATCHERS_PER_WATCH`].
     watches: Vec<Permit>,
     compacted: VecDeque<i64>,
@@ -94,7 +93,7 @@ impl Responder for WatchStream {
         WatchStream {
             context,
             requests: Some(requests),
-            slots: SortedMap::new(),
+            slots: BTreeMap::new(),
             watches: Vec::new(),
             compacted: VecDeque::new(),
             next_id: 0,

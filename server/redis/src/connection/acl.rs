@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
-use drey_core::sorted::IndirectSort;
 use drey_core::system::Identities;
 use drey_core::system::access::{Privileges, RecordName, User};
 use drey_node::runtime;
@@ -107,7 +106,7 @@ async fn set_user(call: &Call, bucket: &BucketName, name: &Bytes, rules: &[Bytes
 async fn delete_users(call: &Call, names: &[Bytes]) -> Result<Value, Refusal> {
     let administration = call.administration().await?;
     let mut names: Vec<&str> = names.iter().flat_map(|name| str::from_utf8(name)).collect();
-    names.indirect_sort();
+    names.sort();
     names.dedup();
     if names.contains(&DEFAULT) {
         return Err(Refusal::new("ERR The 'default' user cannot be removed"));
@@ -124,7 +123,7 @@ async fn list(call: &Call, show: impl Fn(&Identities, &Arc<User>) -> Value) -> R
     let administration = call.administration().await?;
     let identities = administration.users();
     let mut users: Vec<_> = identities.users().cloned().chain(anonymous(identities)).collect();
-    users.indirect_sort_by(|one, other| one.name.cmp(&other.name));
+    users.sort_by(|one, other| one.name.cmp(&other.name));
     let lines = || users.iter().map(|user| show(identities, user));
     Ok(Value::Array(checked_list(call, lines, Value::bytes, |bytes| call.check_reply_size(bytes)).await?))
 }

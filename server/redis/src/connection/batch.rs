@@ -20,7 +20,7 @@ use drey_core::operation::{
 use drey_core::system::access::Buckets;
 use drey_node::calls::wrong_reply;
 use drey_service::keys::kv;
-use drey_service::{Backend, Call, buckets};
+use drey_service::{Call, buckets};
 
 use super::operations;
 use super::pops::UnsentPops;
@@ -159,7 +159,7 @@ pub(crate) async fn create(call: &Call, bucket: &BucketName) -> Result<(), Error
         .is_some_and(|it| it.grants_in(bucket.as_str()).any(|grant| grant.buckets == Buckets::Databases))
     {
         call.may_create(bucket)?;
-        return buckets::create(call.backend().node()?, bucket.as_bytes().clone(), None, options).await.map(drop);
+        return buckets::create(call.backend().node(), bucket.as_bytes().clone(), None, options).await.map(drop);
     }
     buckets::create(call, bucket.as_bytes().clone(), None, options).await.map(drop)
 }

@@ -15,7 +15,6 @@ use drey_core::Error;
 use drey_core::executor::Waiter;
 use drey_node::mailbox::{self, Reply};
 use drey_node::runtime;
-use drey_service::Backend;
 use drey_service::budgets::{Held, Resource};
 use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use futures_lite::FutureExt;

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
-use drey_core::sorted::IndirectSort;
 use drey_node::runtime;
 use drey_service::Call;
 use drey_service::live::records::{LIMIT_MAX, ServedCall, SlowCall, Visible};
@@ -58,7 +57,7 @@ pub(crate) fn answer(topic: Topic, question: &Question, shared: &NodeState) -> A
 }
 
 fn newest(mut calls: Vec<SlowCall>) -> Vec<SlowCall> {
-    calls.indirect_sort_by_key(|slow| Reverse(id_of(slow)));
+    calls.sort_by_key(|slow| Reverse(id_of(slow)));
     calls.truncate(LIMIT_MAX);
     calls
 }
@@ -149,7 +148,7 @@ impl Monitor {
         positions.append(&mut self.positions);
         positions.truncate(POSITIONS_MAX);
         self.positions = positions;
-        calls.indirect_sort_by_key(|call| call.at_ms);
+        calls.sort_by_key(|call| call.at_ms);
         Ok(calls)
     }
 

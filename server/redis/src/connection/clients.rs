@@ -1,6 +1,7 @@
 //! `CLIENT`, and the clients that are connected to this node with the Redis protocol. `LIST` and `KILL` ask all
 //! nodes. Only administrators see the clients of other owners.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -10,9 +11,8 @@ use bytes::Bytes;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::small_limits::REPLY_BYTES_MAX;
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_node::runtime;
-use drey_service::{Backend, Call};
+use drey_service::Call;
 
 use crate::commands::{integer, is};
 use crate::extension::{ask, question};
@@ -34,7 +34,7 @@ const NUMBER_BITS: u32 = 40;
 
 #[derive(Default)]
 pub(crate) struct Clients {
-    by_id: Mutex<SortedMap<u64, Client>>,
+    by_id: Mutex<BTreeMap<u64, Client>>,
     connected: AtomicU64,
     commands: AtomicU64,
 }
@@ -124,20 +124,20 @@ impl Clients {
             .collect()
     }
 
-    fn all(&self) -> MutexGuard<'_, SortedMap<u64, Client>> {
+    fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Client>> {
         self.by_id.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Lists the clients on all nodes that the caller may see, one per line. `ids` narrows the list further.
-async fn list(call: &Call, filter: ClientFilter, ids: Option<SortedSet<u64>>) -> Result<Value, Refusal> {
+async fn list(call: &Call, filter: ClientFilter, ids: Option<BTreeSet<u64>>) -> Result<Value, Refusal> {
     call.reserve_part(REPLY_BYTES_MAX).await?;
     let lines = ask(call, Question { clients: Some(filter), ..question(call, Topic::Clients) }).await?.names;
     let with_id = lines.iter().filter_map(|line| {
         let line = std::str::from_utf8(line).ok()?;
         Some((line.strip_prefix("id=")?.split_once(' ')?.0.parse().ok()?, line))
     });
-    let listed: SortedMap<u64, &str> =
+    let listed: BTreeMap<u64, &str> =
         with_id.filter(|(id, _)| ids.as_ref().is_none_or(|ids| ids.contains(id))).collect();
     Ok(Value::Text(listed.into_values().flat_map(|line| [line, "\n"]).collect()))
 }
@@ -215,7 +215,7 @@ impl Registration {
             user: DEFAULT_USER.to_owned(),
         };
         // Behind a proxy, an id can be sent to another node. It must not name a client there.
-        let node = call.backend().node().map_or(0, |node| node.node_id().0.saturating_sub(1));
+        let node = call.backend().node().node_id().0.saturating_sub(1);
         let shared = NodeState::of(call.backend());
         let id = (node << NUMBER_BITS) + shared.clients.connected.fetch_add(1, Relaxed) + 1;
         shared.clients.all().insert(id, client);
@@ -270,7 +270,7 @@ impl Registration {
             (b"INFO", []) => Ok(Value::Text(self.describe() + "\n")),
             (b"LIST", []) => list(call, ClientFilter::default(), None).await,
             (b"LIST", [filter, ids @ ..]) if is(filter, "ID") && !ids.is_empty() => {
-                let ids: SortedSet<u64> =
+                let ids: BTreeSet<u64> =
                     ids.iter().map(|id| integer(id).map(i64::cast_unsigned)).collect::<Result<_, _>>()?;
                 let id = if ids.len() == 1 { ids.first().copied() } else { None };
                 list(call, ClientFilter { id, ..ClientFilter::default() }, Some(ids)).await

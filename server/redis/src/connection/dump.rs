@@ -19,7 +19,7 @@ use drey_node::runtime;
 use drey_rdb::{Dialect, FileWriter, ValueWriter};
 use drey_service::keys::described::name_filled_buckets;
 use drey_service::keys::scan::scan_elements;
-use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
+use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use futures_lite::StreamExt;
 use tempfile::SpooledTempFile;
 
@@ -105,7 +105,7 @@ fn push(call: &Call, connection: &Connection, bytes: Bytes) {
 }
 
 async fn off_executor<T: Send + 'static>(call: &Call, work: impl FnOnce() -> T + Send + 'static) -> Result<T, Error> {
-    call.backend().node()?.compute(call.owner(), work).await
+    call.backend().node().compute(call.owner(), work).await
 }
 
 /// Returns the file at its start, and its size.
@@ -114,7 +114,7 @@ async fn write(
     connection: &Connection,
     dialect: Dialect,
 ) -> Result<Result<(File, u64), drey_rdb::Error>, Refusal> {
-    let node = call.backend().node()?;
+    let node = call.backend().node();
     let directory = drey_node::node::instruments::data_directory(node).unwrap_or_else(std::env::temp_dir);
     #[cfg(feature = "scripts")]
     let libraries = super::functions::of_all_databases(call).await?;

@@ -1,12 +1,12 @@
 //! `FUNCTION`. The client's node loads a library, and then replaces all functions of the bucket in one write.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
 use drey_core::operation::WriteId;
 use drey_core::small_limits::VALUE_BYTES_MAX;
-use drey_core::sorted::SortedMap;
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
 use drey_node::calls::functions;
@@ -14,7 +14,7 @@ use drey_node::runtime;
 use drey_rdb::payload::{self, Payload};
 use drey_service::budgets::Resource;
 use drey_service::budgets::script_time::script_time_limit;
-use drey_service::{Backend, Call, TimeSlice};
+use drey_service::{Call, TimeSlice};
 use prost::Message;
 
 use super::batch;
@@ -105,7 +105,7 @@ async fn read(call: &Call, bucket: &BucketName) -> Result<Libraries, Refusal> {
 
 /// Returns the code of the libraries of all numbered buckets. Redis has only one library of each name.
 pub(super) async fn of_all_databases(call: &Call) -> Result<Vec<Bytes>, Refusal> {
-    let mut codes = SortedMap::new();
+    let mut codes = BTreeMap::new();
     for bucket in all_after(&first_of(call)) {
         for Library { name, code, .. } in read(call, &bucket).await?.all {
             if *codes.entry(name).or_insert_with(|| code.clone()) != code {
@@ -136,7 +136,7 @@ async fn load(call: &Call, bucket: &BucketName, codes: Vec<Bytes>) -> Result<Vec
         };
         codes.into_iter().map(load).collect()
     };
-    call.backend().node()?.compute(call.owner(), load_all).await?
+    call.backend().node().compute(call.owner(), load_all).await?
 }
 
 /// Edits the present libraries, or with `flushes` none, and stores the result.

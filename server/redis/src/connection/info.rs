@@ -9,7 +9,7 @@ use drey_node::NodeStatus;
 use drey_node::calls::states;
 use drey_service::keys::counts::{self, KeyCount};
 use drey_service::pattern::Pattern;
-use drey_service::{Backend, Call, TimeSlice, buckets, status};
+use drey_service::{Call, TimeSlice, buckets, status};
 
 use super::clients::Counts;
 use crate::commands::{REDIS_VERSION, is};
@@ -190,8 +190,7 @@ const PATTERN_BYTES_MAX: usize = 1 << 10;
 
 /// Returns the name that Redis has for the policy of a bucket, as this node knows it.
 pub(crate) async fn eviction_policy(call: &Call, bucket: &BucketName) -> &'static str {
-    let policy =
-        async { states::of_bucket(call.backend().node()?, ReadMode::Local, bucket).await.map(|it| it?.policy) };
+    let policy = async { states::of_bucket(call.backend().node(), ReadMode::Local, bucket).await.map(|it| it?.policy) };
     let may_know = call.privileges().is_none_or(|privileges| privileges.uses(bucket.as_str()));
     if may_know && policy.await.is_ok_and(|policy| policy.is_some_and(|policy| policy.evicts)) {
         "volatile-ttl"

@@ -49,7 +49,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_node::runtime;
 use drey_service::budgets::Closed;
-use drey_service::{AnyBackend, Backend, Call, Caller, Client, Socket, TimeSlice};
+use drey_service::{Backend, Call, Caller, Client, Socket, TimeSlice};
 use futures_lite::future::{self, BoxedLocal};
 
 use crate::extension::extend;
@@ -77,7 +77,7 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 /// Serves a connection that speaks the Redis protocol, until either side ends it, or until it must
 /// be closed because it keeps other clients waiting.
 pub fn serve(
-    backend: AnyBackend,
+    backend: Backend,
     (client, closed): (Rc<Client>, Closed),
     caller: Caller,
     stream: Socket,
@@ -87,12 +87,12 @@ pub fn serve(
 
 /// Like [`serve`], for a stream that can tell whether its client has left.
 pub fn serve_transport(
-    backend: AnyBackend,
+    backend: Backend,
     (client, closed): (Rc<Client>, Closed),
     caller: Caller,
     stream: Box<dyn Transport>,
 ) -> BoxedLocal<io::Result<()>> {
-    backend.node().into_iter().for_each(extend);
+    extend(backend.node());
     let closed = async {
         // An error means that the connection will never be closed from here.
         if closed.await.is_err() {
@@ -104,7 +104,7 @@ pub fn serve_transport(
 }
 
 async fn serve_client(
-    backend: AnyBackend,
+    backend: Backend,
     client: Rc<Client>,
     caller: Caller,
     stream: Box<dyn Transport>,

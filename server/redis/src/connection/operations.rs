@@ -5,9 +5,9 @@ use drey_core::Error;
 use drey_core::collection::operation::{Answer, ITEMS_MAX, Operation, Origin, POPPED_BYTES_MAX, ProgramBuilder};
 use drey_core::executor::Task;
 use drey_core::system::Permission;
+use drey_service::Call;
 use drey_service::audit::AuditedWrite;
 use drey_service::programs::{Line, Pop, Program, Reply, Report};
-use drey_service::{Backend, Call};
 
 use super::batch::Batch;
 use super::pops::{self, Popped};

@@ -22,7 +22,7 @@ use drey_node::runtime;
 use drey_node::runtime::stalls::ReadTime;
 use drey_service::budgets::{Held, Resource};
 use drey_service::call::ABANDONED_AFTER;
-use drey_service::{AnyBackend, Call, Duplex, Outgoing, Socket};
+use drey_service::{Backend, Call, Duplex, Outgoing, Socket};
 use futures_lite::{AsyncRead, AsyncWrite};
 
 use super::pops::UnsentPops;
@@ -82,7 +82,7 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    pub(crate) fn new(backend: AnyBackend, stream: Box<dyn Transport>, queue_bytes_max: usize) -> Connection {
+    pub(crate) fn new(backend: Backend, stream: Box<dyn Transport>, queue_bytes_max: usize) -> Connection {
         Connection {
             shared: NodeState::of(&backend),
             stream: RefCell::new(stream),

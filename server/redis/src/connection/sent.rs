@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
+use drey_service::Call;
 use drey_service::live::records::{Commands, printable_key};
 use drey_service::text::numbers::format_quantity;
-use drey_service::{Backend, Call};
 
 use super::clients::Registration;
 use crate::commands::{Action, Command, Invocation, invocation, is};

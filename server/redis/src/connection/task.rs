@@ -15,7 +15,7 @@ use drey_service::audit::AuditedWrite;
 use drey_service::budgets::reserve::USUAL_BYTES_MAX;
 use drey_service::budgets::script_time::script_time_limit;
 use drey_service::call::decoding::reserve_oversized;
-use drey_service::{Backend, Call, TIMEOUT_DEFAULT_MS};
+use drey_service::{Call, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 
 use super::batch::{Batch, in_bucket};
@@ -335,8 +335,7 @@ impl Encoded {
             // The client may run scripts without keys, but must not hold up this bucket.
             let task = Task::new(bucket.clone(), call.owner(), self.program.clone());
             let shared = NodeState::of(call.backend());
-            match call.backend().node()?.compute(task.owner, move || shared.run(&task, &mut Overlay::default())).await?
-            {
+            match call.backend().node().compute(task.owner, move || shared.run(&task, &mut Overlay::default())).await? {
                 Outcome::Replied(report) | Outcome::Stopped(report) => report,
                 Outcome::Failed(error) => return Err(error),
                 _ => return Err(unreadable()),

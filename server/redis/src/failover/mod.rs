@@ -21,7 +21,7 @@ use drey_core::{Error, NodeId};
 use drey_node::NodeHandle;
 use drey_node::node::instruments::{is_stalled, members, readiness, replicas};
 use drey_node::node::program_state::state_of;
-use drey_service::{Backend, Call};
+use drey_service::Call;
 use futures_lite::future::block_on;
 use prost::Message;
 use rand::seq::IndexedRandom;
@@ -201,7 +201,7 @@ fn change<T>(shared: &NodeState, change: impl FnOnce(&mut State) -> T) -> T {
 
 /// Returns the nodes that clients can use. Fails if this node cannot know them.
 pub(crate) async fn topology(call: &Call) -> Result<Topology, Error> {
-    let node = call.backend().node()?;
+    let node = call.backend().node();
     let shared = state_of::<NodeState>(node);
     let has_name = {
         let mut state = shared.failover.state();

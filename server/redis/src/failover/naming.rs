@@ -6,8 +6,7 @@
 //! itself first listens for that long, so that its return changes nothing either.
 
 use std::cmp::Reverse;
-
-use drey_core::sorted::SortedMap;
+use std::collections::BTreeMap;
 
 use crate::questions::{Beat, Health, Place};
 
@@ -36,7 +35,7 @@ pub(super) struct Naming {
     due_ms: u64,
     /// Until when this node replaces no named node, because it has not been ready lately.
     listens_until_ms: u64,
-    peers: SortedMap<u64, Peer>,
+    peers: BTreeMap<u64, Peer>,
 }
 
 impl Naming {

@@ -12,8 +12,8 @@ use drey_core::system::Permission;
 use drey_core::system::access::BucketRights;
 use drey_core::{Error, Version};
 use drey_node::metrics::Watching;
+use drey_service::Call;
 use drey_service::budgets::budget::Permit;
-use drey_service::{Backend, Call};
 
 use super::{Event, Feed, Inbox, Start, Topic};
 

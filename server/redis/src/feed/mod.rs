@@ -24,7 +24,7 @@ use drey_core::name::BucketName;
 use drey_node::mailbox::{ReplySender, Sender, mailbox, reply};
 use drey_node::memory::MemoryPlan;
 use drey_node::runtime;
-use drey_service::AnyBackend;
+use drey_service::Backend;
 use drey_service::budgets::budget::Budget;
 use futures_lite::future;
 
@@ -84,7 +84,7 @@ struct Inbox {
 impl Feed {
     /// Returns the feed of a bucket. `start` counts only for a new one: an older one has passed no write that is
     /// acknowledged later than now.
-    fn of(backend: &AnyBackend, bucket: &BucketName, start: Start) -> Rc<RefCell<Feed>> {
+    fn of(backend: &Backend, bucket: &BucketName, start: Start) -> Rc<RefCell<Feed>> {
         let shared = FEEDS.with(Rc::clone);
         let known = shared.by_bucket.borrow().get(bucket).and_then(Weak::upgrade);
         if let Some(feed) = known.filter(|feed| feed.borrow().failure.is_none()) {

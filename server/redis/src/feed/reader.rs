@@ -19,7 +19,7 @@ use drey_node::node::instruments::is_stalled;
 use drey_node::{ClientId, runtime};
 use drey_service::budgets::budget::Permit;
 use drey_service::keys::watch::watch;
-use drey_service::{AnyBackend, Backend, Call, TimeSlice};
+use drey_service::{Backend, Call, TimeSlice};
 use futures_lite::future;
 
 use super::topics::Audience;
@@ -69,7 +69,7 @@ pub(crate) async fn present(call: &Call, bucket: &BucketName, with_previous: boo
 }
 
 pub(super) struct Reader {
-    pub backend: AnyBackend,
+    pub backend: Backend,
     pub bucket: BucketName,
     pub feed: Weak<RefCell<Feed>>,
     pub shared: Rc<Feeds>,
@@ -95,7 +95,7 @@ impl Reader {
             }
             match error.plain() {
                 // The connections end, so that their clients move to a node that has the changes.
-                Error::NotReady(_) if self.backend.node().is_ok_and(is_stalled) => {
+                Error::NotReady(_) if is_stalled(self.backend.node()) => {
                     return self.with_feed(|feed| feed.failure = Some(error));
                 }
                 Error::Compacted(_) => {

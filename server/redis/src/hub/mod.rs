@@ -10,6 +10,7 @@ mod patterns;
 mod queue;
 mod subscription;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,7 +19,6 @@ use drey_core::limits::VALUE_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
 use drey_core::small_limits::REPLY_BYTES_MAX;
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::access::Privileges;
 use drey_node::mailbox::{Mailbox, mailbox};
 use drey_service::budgets::Held;
@@ -50,7 +50,7 @@ const TOO_SLOW: Refusal = Refusal::new(
 );
 
 #[derive(Clone, Default)]
-pub(crate) struct Hub(Arc<Mutex<SortedMap<Owner, Audience>>>);
+pub(crate) struct Hub(Arc<Mutex<BTreeMap<Owner, Audience>>>);
 
 /// The subscribers with one identity.
 struct Audience {
@@ -58,7 +58,7 @@ struct Audience {
     /// Counts the messages that wait for them.
     message_memory: Held,
     /// By their [`Space`].
-    channels: [SortedMap<Bytes, (Subscription, Listeners)>; 2],
+    channels: [BTreeMap<Bytes, (Subscription, Listeners)>; 2],
     patterns: Patterns,
     /// The work that a changed key causes for their connections together.
     change_steps: usize,
@@ -73,7 +73,7 @@ struct Listener {
 
 /// The subscribers of a channel or pattern.
 #[derive(Default)]
-struct Listeners(SortedMap<u64, Arc<Queue>>);
+struct Listeners(BTreeMap<u64, Arc<Queue>>);
 
 /// What a subscription needs from the hub.
 pub(crate) struct Entry {
@@ -90,7 +90,7 @@ pub(crate) struct Subscriber {
     hub: Hub,
     listener: Listener,
     /// Each with the identity that the connection had when it subscribed.
-    entries: SortedMap<Subscription, (Owner, Entry)>,
+    entries: BTreeMap<Subscription, (Owner, Entry)>,
     bell: Mailbox<()>,
 }
 
@@ -113,7 +113,7 @@ impl Subscriber {
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let (sender, bell) = mailbox(1);
         let listener = Listener { number: COUNT.fetch_add(1, Ordering::Relaxed), queue: Arc::new(Queue::new(sender)) };
-        Subscriber { hub, listener, entries: SortedMap::new(), bell }
+        Subscriber { hub, listener, entries: BTreeMap::new(), bell }
     }
 
     /// Adds all these subscriptions, which must be new, or none.
@@ -182,7 +182,7 @@ impl Drop for Subscriber {
 
 impl Audience {
     fn is_empty(&self) -> bool {
-        self.channels.iter().all(SortedMap::is_empty) && self.patterns.is_empty() && self.change_steps == 0
+        self.channels.iter().all(BTreeMap::is_empty) && self.patterns.is_empty() && self.change_steps == 0
     }
 
     fn insert(&mut self, name: &Subscription, entry: &Entry, listener: &Listener) {
@@ -230,7 +230,7 @@ impl Audience {
 }
 
 /// Returns the audiences that may read a bucket.
-fn reading<'a>(hub: &'a SortedMap<Owner, Audience>, bucket: &'a BucketName) -> impl Iterator<Item = &'a Audience> {
+fn reading<'a>(hub: &'a BTreeMap<Owner, Audience>, bucket: &'a BucketName) -> impl Iterator<Item = &'a Audience> {
     let allows = |privileges: &Privileges| match &privileges.user.channels {
         Some(channels) => channels.buckets.contains(bucket.as_str()),
         None => privileges.uses(bucket.as_str()),
@@ -308,14 +308,14 @@ impl Hub {
         names(reading(&self.audiences(), bucket).flat_map(|audience| audience.patterns.names()))
     }
 
-    fn audiences(&self) -> MutexGuard<'_, SortedMap<Owner, Audience>> {
+    fn audiences(&self) -> MutexGuard<'_, BTreeMap<Owner, Audience>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// Returns each name once. Stops after the first one that is too much for a reply.
 fn names<'a>(all: impl Iterator<Item = &'a Bytes>) -> Vec<Bytes> {
-    let (mut names, mut bytes) = (SortedSet::new(), 0);
+    let (mut names, mut bytes) = (BTreeSet::new(), 0);
     for name in all {
         if names.insert(name) {
             bytes += name.len() + size_of::<Bytes>();

@@ -4,10 +4,10 @@
 //! length. So the most work that any message can cause is the sum, over the lengths, of the most work
 //! for one prefix of that length. That is known before a subscription is accepted.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_service::pattern::CompiledPattern;
 
 use super::{CHANNEL_BYTES_MAX, Listener, Listeners, Subscription};
@@ -19,20 +19,20 @@ const DELIVERY_STEPS: usize = 64;
 
 #[derive(Default)]
 pub(super) struct Patterns {
-    by_length: SortedMap<usize, Prefixes>,
+    by_length: BTreeMap<usize, Prefixes>,
 }
 
 /// The prefixes of one length.
 #[derive(Default)]
 struct Prefixes {
-    by_prefix: SortedMap<Bytes, Alike>,
-    by_steps: SortedSet<(usize, Bytes)>,
+    by_prefix: BTreeMap<Bytes, Alike>,
+    by_steps: BTreeSet<(usize, Bytes)>,
 }
 
 /// The patterns with one prefix.
 #[derive(Default)]
 struct Alike {
-    by_name: SortedMap<Subscription, (Arc<CompiledPattern>, Listeners)>,
+    by_name: BTreeMap<Subscription, (Arc<CompiledPattern>, Listeners)>,
     steps: usize,
 }
 

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use drey_client::proto::StatusRequest;
 use drey_core::system::Members;
 use drey_core::{Error, GroupId, NodeId};
+use drey_service::Call;
 use drey_service::json::copies::WithCopies;
 use drey_service::json::regions::RegionView;
 use drey_service::json::status::{ClusterView, MemberView, NodeView, cluster_view, node_view};
 use drey_service::members::{MemberRef, NewMember};
 use drey_service::status;
-use drey_service::{Backend, Call};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

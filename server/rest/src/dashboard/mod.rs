@@ -2,11 +2,9 @@
 //!
 //! It is plain HTML, CSS and JavaScript without a build step, and is compiled into the program. The
 //! page uses only the public [REST](crate) interface. `main.js` is the entry point, `parts/`
-//! has the code that the views share, and each view has a folder. [`page`] combines them into one
-//! file.
+//! has the code that the views share, and each view has a folder. [`page`] lists them.
 
 mod page;
-mod script;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -41,7 +39,8 @@ pub(crate) struct Representation {
 /// All files by path. They are compressed at the first request, which takes a few milliseconds.
 static FILES: LazyLock<BTreeMap<&str, File>> = LazyLock::new(|| {
     let files = [(PAGE, page::text()), ("icon.svg", include_str!("icon.svg").to_owned())];
-    files.into_iter().map(|(path, text)| (path, File::new(path, text))).collect()
+    let modules = page::MODULES.iter().map(|(path, text)| (*path, (*text).to_owned()));
+    files.into_iter().chain(modules).map(|(path, text)| (path, File::new(path, text))).collect()
 });
 
 /// Returns the content security policy of the page.
@@ -58,6 +57,7 @@ impl File {
     fn new(path: &str, text: String) -> File {
         let content_type = match path.rsplit_once('.') {
             Some((_, "html")) => "text/html; charset=utf-8",
+            Some((_, "js")) => "text/javascript; charset=utf-8",
             _ => "image/svg+xml",
         };
         File {

@@ -1,5 +1,4 @@
-//! Combines the page, its styles and its scripts into one file, because each further file delays
-//! the first view.
+//! The page with its styles, and the list of its modules.
 
 use std::sync::LazyLock;
 
@@ -7,8 +6,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use http::HeaderValue;
 use sha2::{Digest, Sha256};
-
-use super::script;
 
 /// The styles. Later rules override earlier ones.
 const STYLE: &str = concat!(
@@ -28,8 +25,8 @@ macro_rules! files {
     ($($path:literal)+) => { &[$(($path, include_str!($path))),+] };
 }
 
-/// The modules by path. Each module comes after the modules that it imports.
-const MODULES: &[(&str, &str)] = files! {
+/// The modules by path.
+pub(super) const MODULES: &[(&str, &str)] = files! {
     "parts/api.js"
     "parts/caller.js"
     "parts/dom.js"
@@ -80,17 +77,14 @@ const MODULES: &[(&str, &str)] = files! {
     "main.js"
 };
 
-static SCRIPT: LazyLock<String> = LazyLock::new(|| script::join(MODULES));
-
 /// The content security policy of the page. The page can only run its own scripts and use this
 /// node, and never treats data as HTML.
 pub(super) static POLICY: LazyLock<HeaderValue> = LazyLock::new(|| {
     let hash = |text: &str| format!("'sha256-{}'", STANDARD.encode(Sha256::digest(text)));
     let policy = format!(
-        "default-src 'none'; script-src {} {}; style-src {}; img-src 'self'; connect-src 'self'; base-uri 'none'; \
+        "default-src 'none'; script-src {} 'self'; style-src {}; img-src 'self'; connect-src 'self'; base-uri 'none'; \
          form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'",
         hash(FIRST),
-        hash(&SCRIPT),
         hash(STYLE),
     );
     // Hashes in base64 are always valid in a header. If not, this policy blocks all scripts.
@@ -100,7 +94,10 @@ pub(super) static POLICY: LazyLock<HeaderValue> = LazyLock::new(|| {
 /// Returns the complete page.
 pub(super) fn text() -> String {
     let page = include_str!("index.html");
-    page.replace("%FIRST%", FIRST).replace("%STYLE%", STYLE).replace("%SCRIPT%", &SCRIPT)
+    // Otherwise a browser would learn of each module only after it has loaded the one that imports it.
+    let preload = |(path, _): &(&str, &str)| format!("<link rel=\"modulepreload\" href=\"dashboard/{path}\">");
+    let preloads: String = MODULES.iter().map(preload).collect();
+    page.replace("%FIRST%", FIRST).replace("%STYLE%", STYLE).replace("%PRELOADS%", &preloads)
 }
 
 #[cfg(test)]
@@ -116,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn the_script_has_all_modules_in_the_order_of_their_imports() {
+    fn all_modules_are_served() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/dashboard");
         let folders = ["", "parts", "overview", "data", "load", "administration"].map(|folder| root.join(folder));
         let files: BTreeSet<String> = folders
@@ -128,23 +125,12 @@ mod tests {
             .collect();
         let modules = MODULES.iter().map(|(path, _)| *path).chain(["first_calls.js", "theme.js"]);
         assert_eq!(modules.map(str::to_owned).collect::<BTreeSet<_>>(), files);
-
-        let mut defined = BTreeSet::new();
-        for line in SCRIPT.lines() {
-            assert!(!line.starts_with("import ") && !line.starts_with("export "), "{line}");
-            if let Some(module) = between(line, " = modules[\"", "\"];").first() {
-                assert!(defined.contains(module), "{line}");
-            }
-            defined.extend(between(line, "modules[\"", "\"] = {"));
-        }
-        assert_eq!(defined.len(), MODULES.len());
     }
 
     #[test]
     fn the_page_has_all_scripts_and_styles_and_its_links_are_valid() {
         let page = text();
         assert_eq!(between(&page, "<script>", "</script>"), [FIRST]);
-        assert_eq!(between(&page, "<script type=\"module\">", "</script>"), [SCRIPT.as_str()]);
         assert_eq!(between(&page, "<style>", "</style>"), [STYLE]);
         for link in between(&page, "\"dashboard/", "\"") {
             assert!(crate::dashboard::file(link).is_some(), "{link}");

@@ -5,7 +5,7 @@ use drey_core::Error;
 use drey_core::printable::printable;
 use drey_core::system::access::{NAME_BYTES_MAX, Record};
 
-use crate::{Backend, Call};
+use crate::Call;
 
 /// Returns the refusal of a node whose certificate is not admitted.
 pub(crate) fn advice(name: &str) -> String {

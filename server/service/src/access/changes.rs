@@ -17,7 +17,7 @@ use futures_util::future::join_all;
 
 use super::users::UNCONFIRMED;
 use crate::members::Administration;
-use crate::{Backend, wrong_reply};
+use crate::wrong_reply;
 use drey_core::printable::printable;
 
 /// How long a change waits for a member that lags.
@@ -26,7 +26,7 @@ pub(crate) const LAG_MAX: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(3);
 const ACTION_CHARS_MAX: usize = 2_000;
 
-impl<B: Backend> Administration<'_, B> {
+impl Administration<'_> {
     /// Returns the members and users of the cluster, as a quorum has them.
     pub async fn current_members(&self) -> Result<Arc<Members>, Error> {
         self.call().read_members().await
@@ -84,7 +84,7 @@ impl<B: Backend> Administration<'_, B> {
     async fn note_users_without_certificates(&self, identities: &Identities, change: &mut AccessChange) {
         let removed = change.removed_users().filter_map(|name| identities.user(name));
         let of_etcd: Vec<_> = removed.filter(|user| user.by_certificate && user.has_expiring_logins).collect();
-        let Ok(node) = self.call().backend().node() else { return };
+        let node = self.call().backend().node();
         if of_etcd.is_empty() {
             return;
         }
@@ -122,7 +122,8 @@ impl<B: Backend> Administration<'_, B> {
         let patience = LAG_MAX.min(Duration::from_millis(self.call().left_ms() / 2).saturating_sub(began.elapsed()));
         let confirmed = self.wait_until_known(changes, patience).await;
         let mut unconfirmed = Vec::new();
-        if is_first && let Ok(node) = self.call().backend().node() {
+        if is_first {
+            let node = self.call().backend().node();
             let members = drey_node::node::instruments::members(node);
             unconfirmed.extend(members.iter().map(|it| it.name.clone()).filter(|name| !confirmed.contains(name)));
         }
@@ -143,7 +144,8 @@ impl<B: Backend> Administration<'_, B> {
 
     async fn poll_members(&self, changes: u64, confirmed: &RefCell<Vec<String>>) {
         let backend = self.call().backend();
-        let Some((node, status)) = backend.node().ok().zip(backend.status().await.ok()) else { return };
+        let node = backend.node();
+        let Ok(status) = backend.status().await else { return };
         let in_reach = status.members.iter().filter(|it| it.id == status.node || status.reachable.contains(&it.id));
         let token = self.call().caller().token();
         let others = in_reach.filter_map(|it| Some((&it.name, node.other_member(&it.name, token.as_deref()).ok()?)));

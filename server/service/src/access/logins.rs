@@ -11,7 +11,7 @@ use drey_tls::{Login, hash_token, random_bytes};
 
 use super::AccessSettings;
 use super::users::no_token;
-use crate::{Backend, Call, Caller, audit};
+use crate::{Call, Caller, audit};
 
 /// The default of etcd's `--auth-token-ttl`.
 const ETCD_LOGIN_MS: u64 = 300_000;
@@ -53,7 +53,7 @@ impl Caller {
     }
 }
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Returns what a client of etcd's API sends from now on in place of a token.
     pub fn issue_login(&self, token: String) -> Result<String, Error> {
         let user = self.check_login(&token)?;

@@ -6,7 +6,7 @@
 //! A wrong password that the address has sent before is no new guess, so it is refused at once and delays nobody.
 //! A name that no user has is treated in the same way, so that the time of a refusal does not tell which names exist.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::net::{IpAddr, Ipv6Addr};
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -17,7 +17,6 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use drey_core::Error;
 use drey_core::operation::Owner;
-use drey_core::sorted::SortedMap;
 use drey_core::system::TokenHash;
 use drey_core::system::access::{SecretKind, User};
 use drey_node::node::program_state::state_of;
@@ -29,7 +28,7 @@ use http::{HeaderMap, HeaderValue};
 use tokio::sync::Semaphore;
 
 use super::issuers::verification::issuers_of;
-use crate::{Backend, Call, audit};
+use crate::{Call, audit};
 
 pub(super) const PASSWORD_BYTES_MAX: usize = 1_024;
 /// The time between two guesses of an address, and the longest wait behind wrong ones.
@@ -46,10 +45,10 @@ const BUDGET_BYTES_PER_HASH: u64 = 256 << 20;
 #[derive(Default)]
 struct Logins {
     /// The passwords that were right, by the hashes of their tokens.
-    known: SortedMap<TokenHash, Known>,
+    known: BTreeMap<TokenHash, Known>,
     /// Its size after the removed ones were last dropped.
     known_before: usize,
-    queues: SortedMap<(Owner, Option<IpAddr>), Arc<Queue>>,
+    queues: BTreeMap<(Owner, Option<IpAddr>), Arc<Queue>>,
     /// The [digests](guess_of) of the wrong passwords, and the same in the order of their arrival.
     wrong: HashSet<TokenHash>,
     oldest_wrong: VecDeque<TokenHash>,
@@ -143,7 +142,7 @@ impl Logins {
     }
 }
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Returns the token for a new password of a user.
     pub(super) async fn token_of_password(&self, password: &str, user: &User) -> Result<String, Error> {
         if !(1..=PASSWORD_BYTES_MAX).contains(&password.len()) || is_generated_token(password.as_bytes()) {
@@ -157,7 +156,7 @@ impl<B: Backend> Call<B> {
     pub(super) async fn derive(&self, payer: Owner, password: Vec<u8>, user: &User) -> Result<String, Error> {
         let name = user.name.clone();
         let created_ms = user.created_ms;
-        self.backend().node()?.compute(payer, move || derive_token(&password, &name, created_ms)).await
+        self.backend().node().compute(payer, move || derive_token(&password, &name, created_ms)).await
     }
 
     /// Returns the token of an identity if the secret is its password. None leaves it to the caller to try the
@@ -180,7 +179,7 @@ impl<B: Backend> Call<B> {
         {
             return Ok(None);
         }
-        let logins = state_of::<Mutex<Logins>>(self.backend().node()?);
+        let logins = state_of::<Mutex<Logins>>(self.backend().node());
         let address = self.caller().address().ip();
         let guess = guess_of(user, address, secret);
         let is_repeated = || locked(&logins).wrong.contains(&guess);
@@ -238,7 +237,7 @@ impl<B: Backend> Call<B> {
             if unknown.iter().all(|secret| secret.kind != kind) {
                 continue;
             }
-            let hashers = state_of::<Hashers>(self.backend().node()?);
+            let hashers = state_of::<Hashers>(self.backend().node());
             let place = hashers.0.acquire().await;
             let token = self.derive(user.owner, input, user).await?;
             drop(place);
@@ -258,7 +257,7 @@ impl<B: Backend> Call<B> {
     }
 
     /// Returns the same call for the user that HTTP's `Basic` names, if the request has such a header.
-    pub async fn with_basic_login(&self, headers: &HeaderMap) -> Result<Option<Call<B>>, Error> {
+    pub async fn with_basic_login(&self, headers: &HeaderMap) -> Result<Option<Call>, Error> {
         let shown = headers.get(AUTHORIZATION).filter(|_| self.has_identities());
         let Some(login) = shown.and_then(|shown| basic(shown.as_bytes())) else { return Ok(None) };
         let mut words = login.splitn(2, |byte| *byte == b':');

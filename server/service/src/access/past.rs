@@ -13,9 +13,9 @@ use drey_core::{Error, Version};
 use drey_node::calls::requests::{self, Request, routed};
 
 use super::rights::Rights;
-use crate::{Backend, Call, audit};
+use crate::{Call, audit};
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Returns the time from which on the caller may see the changes of a bucket, unless it may see all of them. The
     /// latest changes in memory may be those of an earlier bucket with that name, so `admin` for it is not enough.
     pub(crate) fn sees_changes_since_ms(&self, bucket: &BucketName) -> Result<Option<u64>, Error> {

@@ -10,7 +10,6 @@ use drey_client::proto::{
 use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::Write;
-use drey_core::sorted::IndirectSort;
 use drey_core::system::access::{
     Home, KEY_GRANTS_MAX, KeyGrant, Level, NAME_BYTES_MAX, Privileges, ROLES_MAX, Record, RecordName, Secret,
     SecretKind, User,
@@ -26,7 +25,7 @@ use super::homes::{self, HomeRequest};
 use super::roles::{describe_edits, edit_grants};
 use crate::call::lists::reserved_list;
 use crate::members::Administration;
-use crate::{Backend, Budgets, Call};
+use crate::{Budgets, Call};
 use drey_core::printable::printable;
 
 /// What the members do that have missed the first identity, and what an operator can do about it.
@@ -59,11 +58,11 @@ pub fn new_etcd_user(name: String) -> User {
 pub fn add_roles(user: &mut User, roles: &[String]) {
     // One more than the maximum is enough for the refusal.
     user.roles.extend(roles.iter().take(ROLES_MAX + 1).cloned());
-    user.roles.indirect_sort();
+    user.roles.sort();
     user.roles.dedup();
 }
 
-impl<B: Backend> Administration<'_, B> {
+impl Administration<'_> {
     /// Adds a random token or a password to a user, and returns the token.
     pub async fn add_token(&self, user: &mut User, password: Option<&str>) -> Result<String, Error> {
         let token = match password {
@@ -153,9 +152,10 @@ pub async fn revoke(call: &Call, request: RevokeTokenRequest) -> Result<RevokeTo
 /// `Cluster.ListTokens`.
 pub async fn list(call: &Call, _: ListTokensRequest) -> Result<ListTokensResponse, Error> {
     let administration = call.administration().await?;
-    let uses = match call.backend().node() {
-        Ok(node) if administration.users().has_any() => LastUses::of_cluster(node).await,
-        _ => UseTimes::new(),
+    let uses = if administration.users().has_any() {
+        LastUses::of_cluster(call.backend().node()).await
+    } else {
+        UseTimes::new()
     };
     let identities = administration.users();
     let revoked = |record| if let Record::RevokedCertificate(name) = record { Some(name) } else { None };

@@ -40,7 +40,7 @@ pub(crate) struct RangeDelete {
 }
 
 impl RangeDelete {
-    pub(crate) fn of(operation: &Operation, caller: &Caller, backend: &impl Backend) -> Option<Box<RangeDelete>> {
+    pub(crate) fn of(operation: &Operation, caller: &Caller, backend: &Backend) -> Option<Box<RangeDelete>> {
         let Operation::Write(command) = operation else { return None };
         let is_drop = matches!(command.write, Write::DropBucket { .. });
         let mut widest = is_drop.then(KeyRange::default);
@@ -50,8 +50,7 @@ impl RangeDelete {
             }
         });
         let (range, rules) = (widest?, backend.access());
-        let is_alone =
-            backend.node().is_ok_and(|node| drey_node::node::instruments::members(node).iter().nth(1).is_none());
+        let is_alone = drey_node::node::instruments::members(backend.node()).iter().nth(1).is_none();
         Some(Box::new(RangeDelete {
             identity: caller.name(&rules),
             from: caller.address().to_string(),

@@ -19,7 +19,7 @@ use drey_node::AccessRules;
 
 use crate::live::records::printable_key;
 use crate::logging::VALUE_CHARS_MAX;
-use crate::{Backend, Call, Caller};
+use crate::{Call, Caller};
 pub(crate) use deletes::RangeDelete;
 pub(crate) use repeats::report_repeats;
 use repeats::{Account, Event};
@@ -70,7 +70,7 @@ pub(crate) fn administered<T>(identity: &str, caller: &Caller, action: &str, out
 }
 
 /// Logs an attempt to log in, perhaps under a name.
-pub(crate) fn login<B: Backend>(call: &Call<B>, name: Option<&[u8]>, outcome: &Result<Arc<User>, Error>) {
+pub(crate) fn login(call: &Call, name: Option<&[u8]>, outcome: &Result<Arc<User>, Error>) {
     let rules = call.backend().access();
     let caller = call.caller();
     match outcome {
@@ -89,7 +89,7 @@ pub(crate) fn login<B: Backend>(call: &Call<B>, name: Option<&[u8]>, outcome: &R
     }
 }
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Logs that the caller begins to read a bucket in bulk.
     pub fn audit_export(&self, action: &str, bucket: &BucketName) {
         let rules = self.backend().access();

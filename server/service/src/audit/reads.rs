@@ -6,10 +6,10 @@ use drey_node::metrics::label_of;
 
 use super::repeats::{self, Event};
 use super::{account_of, key_lines};
+use crate::Call;
 use crate::access::AccessSettings;
-use crate::{Backend, Call};
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Returns whether the reads of a bucket are logged.
     pub fn audits_reads(&self, bucket: &BucketName) -> bool {
         AccessSettings::of(self.client())

@@ -10,8 +10,8 @@ use drey_core::operation::keyspace::Outcome;
 use drey_core::operation::{Operation, Reply};
 
 use super::{ADMINISTERED, key_lines};
+use crate::Call;
 use crate::access::AccessSettings;
-use crate::{Backend, Call};
 
 /// A write in progress. It is logged when this is dropped, so also if its caller leaves.
 pub struct AuditedWrite {
@@ -26,14 +26,14 @@ pub struct AuditedWrite {
 
 impl AuditedWrite {
     /// Returns whether the writes to a bucket are logged.
-    pub fn is_wanted<B: Backend>(call: &Call<B>, bucket: &BucketName) -> bool {
+    pub fn is_wanted(call: &Call, bucket: &BucketName) -> bool {
         AccessSettings::of(call.client())
             .is_some_and(|it| it.audited.iter().any(|buckets| buckets.contains(bucket.as_str())))
     }
 
     /// Begins a task that may write these keys.
-    pub fn of_task<'a, B: Backend>(
-        call: &Call<B>,
+    pub fn of_task<'a>(
+        call: &Call,
         bucket: &BucketName,
         keys: impl Iterator<Item = &'a Bytes>,
     ) -> Option<Box<AuditedWrite>> {
@@ -51,7 +51,7 @@ impl AuditedWrite {
         self.is_certain = written.is_ok();
     }
 
-    pub(crate) fn of<B: Backend>(call: &Call<B>, operation: &Operation) -> Option<Box<AuditedWrite>> {
+    pub(crate) fn of(call: &Call, operation: &Operation) -> Option<Box<AuditedWrite>> {
         let Operation::Write(command) = operation else { return None };
         AuditedWrite::is_wanted(call, &command.bucket)
             .then(|| AuditedWrite::new(call, &command.bucket, command.write.name(), command.write.written_ranges()))
@@ -73,12 +73,7 @@ impl AuditedWrite {
         self.keys[usize::from(has_succeeded)].clear();
     }
 
-    fn new<B: Backend>(
-        call: &Call<B>,
-        bucket: &BucketName,
-        action: &'static str,
-        keys: [Vec<KeyRange>; 2],
-    ) -> Box<AuditedWrite> {
+    fn new(call: &Call, bucket: &BucketName, action: &'static str, keys: [Vec<KeyRange>; 2]) -> Box<AuditedWrite> {
         let identity = call.caller().name(&call.backend().access());
         Box::new(AuditedWrite {
             identity,
@@ -91,7 +86,10 @@ impl AuditedWrite {
     }
 
     fn fail(&mut self, error: &Error) {
-        if !matches!(error.plain(), Error::OutcomeUnknown | Error::DeadlineExceeded | Error::DataLoss(_)) {
+        if !matches!(
+            error.plain(),
+            Error::OutcomeUnknown | Error::DeadlineExceeded | Error::DataLoss(_) | Error::ReplyLost(_)
+        ) {
             self.keys.fill(Vec::new());
         }
     }

@@ -32,13 +32,13 @@ pub mod transaction;
 mod turns;
 mod unfinished;
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 
 use drey_core::limits::{REQUESTS_PENDING_MAX, TASKS_PENDING_BYTES_MAX, WATCHES_WAITING_MAX};
 use drey_core::operation::LimitStatus;
-use drey_core::sorted::SortedMap;
 use drey_node::mailbox::{ReplySender, reply};
 use drey_node::memory::MemoryPlan;
 use drey_node::runtime;
@@ -95,7 +95,7 @@ pub struct Budgets {
     pub(crate) memory: MemoryPlan,
     resources: [Limit; Resource::ALL.len()],
     usage: Usage,
-    shares: Mutex<SortedMap<Tenant, Weak<Share>>>,
+    shares: Mutex<BTreeMap<Tenant, Weak<Share>>>,
     clients: Mutex<Clients>,
     script_time_limit_ms: AtomicU64,
     etcd_limits: OnceLock<EtcdLimits>,
@@ -121,7 +121,7 @@ struct WebNames {
 
 #[derive(Debug, Default)]
 struct Clients {
-    connected: SortedMap<u64, Connected>,
+    connected: BTreeMap<u64, Connected>,
     last: u64,
     /// The names for clients that connect from now on.
     web_names: Arc<WebNames>,

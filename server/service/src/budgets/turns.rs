@@ -5,12 +5,12 @@
 //! of time. When it is used up, they wait in their order until all other tasks have run.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use drey_core::sorted::SortedMap;
 use drey_node::runtime;
 
 use super::Client;
@@ -23,7 +23,7 @@ const SLICE: Duration = Duration::from_millis(5);
 const WOKEN_MIN: usize = 16;
 
 thread_local! {
-    static SLICES: RefCell<SortedMap<Tenant, Weak<Slice>>> = const { RefCell::new(SortedMap::new()) };
+    static SLICES: RefCell<BTreeMap<Tenant, Weak<Slice>>> = const { RefCell::new(BTreeMap::new()) };
 }
 
 /// The time of one identity on this executor, and its tasks that wait for the next slice.
@@ -32,7 +32,7 @@ pub(super) struct Slice {
     used: Cell<Duration>,
     polls: Cell<usize>,
     /// By their tickets, which are in the order of their arrival.
-    waiting: RefCell<SortedMap<u64, Waker>>,
+    waiting: RefCell<BTreeMap<u64, Waker>>,
     last_ticket: Cell<u64>,
     /// Whether a task is under way that begins the next slice.
     is_renewing: Cell<bool>,

@@ -14,20 +14,20 @@ use http::{HeaderMap, HeaderValue, header};
 
 use super::Call;
 use crate::access::AccessSettings;
-use crate::{Backend, Permissions, audit};
+use crate::{Permissions, audit};
 
 /// For this time after its start, a node lets calls wait until it knows whether they need credentials.
 const CATCHES_UP_WITHIN: Duration = Duration::from_secs(5);
 const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Waits while a node that has just started asks a quorum whether its cluster still has no identities. The clients
     /// of such a cluster expect to be served at once, and few of them would try again.
     pub async fn await_access_rules(&self) {
         let is_asking = || {
             let rules = self.backend.access();
             let is_starting = |node| drey_node::node::instruments::uptime(node) < CATCHES_UP_WITHIN;
-            !rules.is_certain && rules.knows_no_identity && self.backend.node().is_ok_and(is_starting)
+            !rules.is_certain && rules.knows_no_identity && is_starting(self.backend.node())
         };
         while is_asking() {
             Box::pin(runtime::sleep(CATCH_UP_CHECK_INTERVAL)).await;
@@ -84,9 +84,9 @@ impl<B: Backend> Call<B> {
     /// Returns the addresses of this node and of the other members.
     pub fn own_addresses(&self) -> Vec<String> {
         let mut addresses = AccessSettings::of(&self.client).map(|it| it.addresses.clone()).unwrap_or_default();
-        if let Ok(node) = self.backend.node() {
-            addresses.extend(drey_node::node::instruments::members(node).iter().map(|member| member.address.clone()));
-        }
+        addresses.extend(
+            drey_node::node::instruments::members(self.backend.node()).iter().map(|member| member.address.clone()),
+        );
         addresses
     }
 
@@ -111,7 +111,7 @@ impl<B: Backend> Call<B> {
 
     /// Returns the member with this name. `None` means this node, for the empty name.
     pub fn other_member(&self, name: &str) -> Result<Option<OtherMember>, Error> {
-        if name.is_empty() { Ok(None) } else { self.backend.node()?.other_member(name, self.caller.token().as_deref()) }
+        if name.is_empty() { Ok(None) } else { self.backend.node().other_member(name, self.caller.token().as_deref()) }
     }
 
     /// Returns the caller's user with its roles, if it has one.

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::scheduler::cost::Cost;
 
+use crate::Call;
 use crate::budgets::{Held, Resource};
-use crate::{Backend, Call};
 
 /// Each call has the memory for so many operations, because the number of calls is limited.
 const FREE_ITEMS_MAX: usize = 512;
@@ -18,7 +18,7 @@ pub struct Decodable(Bytes);
 
 impl Decodable {
     /// Waits until a call has the memory for a request with so many operations.
-    pub async fn reserve<B: Backend>(call: &Call<B>, bytes: Bytes, items: usize) -> Result<Decodable, Error> {
+    pub async fn reserve(call: &Call, bytes: Bytes, items: usize) -> Result<Decodable, Error> {
         if items > FREE_ITEMS_MAX || bytes.len() > Cost::USUAL_BYTES_MAX {
             Box::pin(reserve(call, Cost { bytes: bytes.len(), items, ..Cost::default() })).await?;
         }
@@ -43,13 +43,13 @@ impl Decodable {
 }
 
 /// Waits for the turn of a request that a call is about to build, if that is oversized.
-pub async fn reserve_oversized<B: Backend>(call: &Call<B>, cost: Cost) -> Result<(), Error> {
+pub async fn reserve_oversized(call: &Call, cost: Cost) -> Result<(), Error> {
     if cost.memory_bytes() > Cost::USUAL_BYTES_MAX { reserve(call, cost).await } else { Ok(()) }
 }
 
 /// Returns the memory of a request to its pool, and counts `bytes` as `held_bytes` instead. A call does this when it
 /// begins to wait for other clients. It must keep no more of its request than that.
-pub fn hold_instead_of_request<B: Backend>(call: &Call<B>, bytes: usize) -> Result<Held, Error> {
+pub fn hold_instead_of_request(call: &Call, bytes: usize) -> Result<Held, Error> {
     let mut held = call.client.hold_nothing(Resource::HeldBytes);
     held.grow_to(bytes)?;
     call.request.take();
@@ -57,7 +57,7 @@ pub fn hold_instead_of_request<B: Backend>(call: &Call<B>, bytes: usize) -> Resu
     Ok(held)
 }
 
-async fn reserve<B: Backend>(call: &Call<B>, cost: Cost) -> Result<(), Error> {
+async fn reserve(call: &Call, cost: Cost) -> Result<(), Error> {
     // Otherwise, a client that reads no replies would hold the memory while its call waits for that.
     call.catch_up().await?;
     let mut left_ms = call.left_ms() + call.extra_ms(true);

@@ -4,8 +4,8 @@
 use drey_core::operation::{Operation, ReadMode, ReadOp, Reply};
 use drey_core::{Error, limits, small_limits};
 
+use crate::Call;
 use crate::budgets::Resource;
-use crate::{Backend, Call};
 
 const NO_ROOM: &str = "in this case, the leader has replied, but this node had no memory left for the large reply";
 
@@ -14,7 +14,7 @@ const MEASURE_WITHIN_MS: u64 = 1_000;
 
 /// Returns how much to reserve for a reply that has at most `usual_bytes` with values of a usual size. A write cannot
 /// be repeated with a larger reservation, so this looks at the values that it will return, in the local replica.
-pub(super) async fn expected_bytes<B: Backend>(call: &Call<B>, operation: &Operation, usual_bytes: usize) -> usize {
+pub(super) async fn expected_bytes(call: &Call, operation: &Operation, usual_bytes: usize) -> usize {
     let Operation::Write(command) = operation else { return usual_bytes };
     let keys = command.write.returned_keys();
     let count = keys.len();
@@ -34,7 +34,7 @@ pub(super) async fn expected_bytes<B: Backend>(call: &Call<B>, operation: &Opera
 
 /// Counts the data that a call holds for its reply: as a reply if possible, and otherwise as a buffer. If this fails,
 /// the caller must drop the data. It cannot wait, because nothing would limit the data that waits.
-pub fn charge_reply<B: Backend>(call: &Call<B>, bytes: usize) -> Result<(), Error> {
+pub fn charge_reply(call: &Call, bytes: usize) -> Result<(), Error> {
     call.excess.take();
     let mut reserved = call.reply.take();
     let covered = call.client.cover_reply(bytes, &mut reserved);

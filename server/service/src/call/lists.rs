@@ -2,12 +2,12 @@
 
 use drey_core::Error;
 
-use crate::{Backend, Call, TimeSlice};
+use crate::{Call, TimeSlice};
 
 /// Collects a list once there is memory for it. A list can be much larger than what it is made from, so `items` runs
 /// twice: the first time, each item is only measured.
-pub async fn reserved_list<B: Backend, T, I: Iterator<Item = T>>(
-    call: &Call<B>,
+pub async fn reserved_list<T, I: Iterator<Item = T>>(
+    call: &Call,
     items: impl Fn() -> I,
     bytes_of: impl Fn(&T) -> usize,
 ) -> Result<Vec<T>, Error> {
@@ -15,8 +15,8 @@ pub async fn reserved_list<B: Backend, T, I: Iterator<Item = T>>(
 }
 
 /// Like [`reserved_list`], for a list whose size has no bound of its own. Fails as soon as `check` refuses its size.
-pub async fn checked_list<B: Backend, T, I: Iterator<Item = T>>(
-    call: &Call<B>,
+pub async fn checked_list<T, I: Iterator<Item = T>>(
+    call: &Call,
     items: impl Fn() -> I,
     bytes_of: impl Fn(&T) -> usize,
     check: impl Fn(usize) -> Result<(), Error>,

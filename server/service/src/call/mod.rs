@@ -26,7 +26,7 @@ use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::budgets::in_transit::{CallGuard, Reserved};
 use crate::live::{Subject, Trace};
-use crate::{AnyBackend, Backend, Caller, Client, Outgoing, Protocol, audit};
+use crate::{Backend, Caller, Client, Outgoing, Protocol, audit};
 
 /// A client that has closed its side of a connection may still read, as `nc -N` does. A read that has no reply after this
 /// time counts as abandoned all the same, and ends.
@@ -50,8 +50,8 @@ const CANCELLED_BYTES_MAX: usize = 16 << 10;
 /// need no reservation. If a reply is larger than the limit, the storage thread drops it and
 /// returns its size. The call then reserves that much memory and reads again. The client's next
 /// reads reserve the same amount from the start.
-pub struct Call<B = AnyBackend> {
-    backend: B,
+pub struct Call {
+    backend: Backend,
     client: Rc<Client>,
     caller: Caller,
     pub(crate) protocol: Protocol,
@@ -79,9 +79,9 @@ pub struct Call<B = AnyBackend> {
     pub(crate) sent_at: Cell<Option<Instant>>,
 }
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Creates a call of this client. Its request follows with [`Call::begin`].
-    pub fn new(backend: B, client: Rc<Client>, caller: Caller, protocol: Protocol) -> Call<B> {
+    pub fn new(backend: Backend, client: Rc<Client>, caller: Caller, protocol: Protocol) -> Call {
         let call = Call {
             backend,
             client,
@@ -131,7 +131,7 @@ impl<B: Backend> Call<B> {
 
     /// Creates a further part of the same call, such as the next page of a scan. It holds the
     /// memory of its own reply.
-    pub fn new_part(&self, left_ms: u64) -> Call<B> {
+    pub fn new_part(&self, left_ms: u64) -> Call {
         let mut part = Call::new(self.backend.clone(), Rc::clone(&self.client), self.caller.clone(), self.protocol);
         part.trace = self.trace.clone();
         part.left_ms.set(left_ms.min(TIMEOUT_MAX_MS));
@@ -139,7 +139,7 @@ impl<B: Backend> Call<B> {
     }
 
     /// Returns the node.
-    pub fn backend(&self) -> &B {
+    pub fn backend(&self) -> &Backend {
         &self.backend
     }
 
@@ -180,7 +180,7 @@ impl<B: Backend> Call<B> {
     }
 
     /// Sends an operation to the shards, with the time limit of the call.
-    pub(crate) fn ask(&self, mut operation: Operation) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
+    pub(crate) fn ask(&self, mut operation: Operation) -> impl Future<Output = Result<Reply, Error>> + use<'_> {
         let cost = if let Operation::Write(command) = &operation { Cost::of(command) } else { Cost::default() };
         let left_ms = self.left_ms.get() + self.extra_ms(cost.is_expensive());
         let started = Started::of(self.protocol, &operation);
@@ -431,7 +431,7 @@ impl<B: Backend> Call<B> {
     }
 }
 
-impl<B: Backend> Ask for Call<B> {
+impl Ask for Call {
     fn groups(&self) -> u32 {
         Call::groups(self)
     }

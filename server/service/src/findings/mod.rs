@@ -18,7 +18,6 @@ use std::time::Duration;
 
 use drey_client::proto::{Finding, StatusResponse};
 use drey_core::operation::bucket_state::Omission;
-use drey_core::sorted::IndirectSort;
 use drey_node::auth::last_uses::LastUses;
 use drey_node::node::program_state::state_of;
 use drey_node::{NodeHandle, runtime};
@@ -119,7 +118,7 @@ pub fn findings_of_cluster<'a>(statuses: impl IntoIterator<Item = &'a StatusResp
     // A newer member may know further kinds.
     let kinds = finding_kinds();
     let place = |finding: &Finding| kinds.iter().position(|kind| *kind == finding.kind).unwrap_or(usize::MAX);
-    all.indirect_sort_by_key(|finding| (finding.is_notice, place(finding), &finding.summary, finding.since_ms));
+    all.sort_by_key(|finding| (finding.is_notice, place(finding), &finding.summary, finding.since_ms));
     all.dedup_by_key(|finding| finding.summary.clone());
     all.into_iter().cloned().collect()
 }

@@ -10,7 +10,6 @@ use drey_core::copies::{CopyStage, CopyStatus};
 use drey_core::limits::HISTORY_FOREVER_MS;
 use drey_core::operation::GroupStatus;
 use drey_core::operation::bucket_state::BucketState;
-use drey_core::sorted::IndirectSort;
 use drey_core::{GroupId, LogIndex, NodeId};
 use drey_node::Role;
 
@@ -73,7 +72,7 @@ const HISTORY_AGE_MS_MIN: u64 = 3_600_000;
 
 pub(super) fn apply(samples: &Samples) -> Vec<Finding> {
     let of_kind = |(kind, mut found): (&'static str, Vec<Finding>)| {
-        found.indirect_sort_by(|one, other| one.summary.cmp(&other.summary));
+        found.sort_by(|one, other| one.summary.cmp(&other.summary));
         found.dedup_by(|one, other| one.summary == other.summary);
         found.into_iter().take(FINDINGS_PER_RULE_MAX).map(move |finding| Finding { kind: kind.to_owned(), ..finding })
     };

@@ -1,7 +1,8 @@
 //! The regions of a cluster, in JSON and in words.
 
+use std::collections::BTreeSet;
+
 use drey_client::proto::StatusResponse;
-use drey_core::sorted::SortedSet;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -29,7 +30,7 @@ impl<'a> RegionView<'a> {
         let lag_of =
             |one: &StatusResponse| Some((one.node, one.standby.filter(|standby| !standby.never_continues)?.lag_ms?));
         let lags: Vec<(u64, u64)> = others.into_iter().filter_map(lag_of).chain(lag_of(status)).collect();
-        let names: SortedSet<&str> = status.members.iter().map(|member| member.region.as_str()).collect();
+        let names: BTreeSet<&str> = status.members.iter().map(|member| member.region.as_str()).collect();
         let view = |name: &'a str| {
             let members = || status.members.iter().filter(move |member| member.region == name);
             let of_region = lags.iter().filter(|(node, _)| members().any(|member| member.id == *node));

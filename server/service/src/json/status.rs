@@ -2,7 +2,6 @@
 
 use drey_client::proto::member::Role;
 use drey_client::proto::{GroupStatus, Limit, StatusResponse};
-use drey_core::sorted::IndirectSort;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -164,7 +163,7 @@ pub fn cluster_view(status: &StatusResponse) -> ClusterView<'_> {
             shard: group.shard,
         })
         .collect();
-    groups.indirect_sort_by_key(|group| group.id);
+    groups.sort_by_key(|group| group.id);
     ClusterView {
         cluster: status.cluster_id(),
         seen_by: &status.name,

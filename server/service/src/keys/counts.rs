@@ -13,7 +13,7 @@ pub use drey_node::node::key_counts::KeyCount;
 use drey_node::node::key_counts::recent_count;
 
 use super::scan;
-use crate::{Backend, Call};
+use crate::Call;
 
 /// How long a call waits for the scans that it has begun.
 const WAIT: Duration = Duration::from_millis(500);
@@ -56,9 +56,10 @@ async fn count(
     // Expired keys use up the limits too, so a description may end before it has counted so many.
     let is_far_below = |count: u64, max: usize| share.is_some_and(|share| count < (max / share / 2) as u64);
     let is_whole = keys == 0 || (is_far_below(keys, KEYS_COUNTED_MAX) && is_far_below(bytes, BYTES_COUNTED_MAX));
-    let scanned = match call.backend().node() {
-        Ok(node) if !is_whole || (with_times && keys > 0) => recent_count(node, bucket, is_whole, deadline).await,
-        _ => None,
+    let scanned = if !is_whole || (with_times && keys > 0) {
+        recent_count(call.backend().node(), bucket, is_whole, deadline).await
+    } else {
+        None
     };
     match scanned {
         Some(scanned) if is_whole => KeyCount { keys, bytes, expiring: scanned.expiring.min(keys), ..scanned },

@@ -6,10 +6,10 @@ use drey_core::operation::bucket_state::BucketState;
 use drey_core::operation::{BucketInfo, ReadMode};
 use drey_core::system::Permission;
 use drey_core::wire::format::FORMAT_WITH_FORKS;
-use drey_node::calls::states::{self, States};
+use drey_node::calls::states::{self};
 
 use super::counts::{self, KeyCount};
-use crate::{Backend, Call, buckets, history};
+use crate::{Call, buckets, history};
 
 /// How many buckets the refusal of an empty dump names.
 const NAMED_MAX: usize = 5;
@@ -67,10 +67,7 @@ pub async fn list(call: &Call, prefix: &str) -> Result<Vec<Described>, Error> {
     let listed = buckets::list(call, prefix).await?;
     call.reserve_part(listed.len() * size_of::<Described>()).await?;
     let counts = counts::of_list(call, &listed, false).await;
-    let mut states = match call.backend().node() {
-        Ok(node) => states::among(node, listed.iter().map(|bucket| &bucket.name)).await?,
-        Err(_) => States::new(),
-    };
+    let mut states = states::among(call.backend().node(), listed.iter().map(|bucket| &bucket.name)).await?;
     let describe = |(info, count): (BucketInfo, KeyCount)| {
         Described::new(call, count, states.remove(&info.name).unwrap_or_else(|| BucketState::plain(info)))
     };
@@ -79,14 +76,14 @@ pub async fn list(call: &Call, prefix: &str) -> Result<Vec<Described>, Error> {
 
 /// Returns the state of a bucket. The caller must have been allowed to describe it.
 pub async fn state_of(call: &Call, info: BucketInfo) -> Result<BucketState, Error> {
-    let Ok(node) = call.backend().node() else { return Ok(BucketState::plain(info)) };
+    let node = call.backend().node();
     let state = states::of_bucket(node, ReadMode::Linearizable, &info.name).await?;
     Ok(state.unwrap_or_else(|| BucketState::plain(info)))
 }
 
 /// Fails if a bucket is importing, and so would refuse a write. The caller must have been allowed to write to it.
 pub async fn require_writable(call: &Call, bucket: &BucketName) -> Result<(), Error> {
-    let Ok(node) = call.backend().node() else { return Ok(()) };
+    let node = call.backend().node();
     states::of_bucket(node, ReadMode::Linearizable, bucket).await?.map_or(Ok(()), |state| state.check_writable())
 }
 

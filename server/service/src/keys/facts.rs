@@ -4,18 +4,17 @@ use bytes::{Buf, Bytes};
 use drey_client::proto::{ConsumerGroup, KeyFacts, KeyLock};
 use drey_core::Error;
 use drey_core::collection::Kind;
-use drey_core::error::Reason;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::keyspace::Query;
 use drey_core::operation::keyspace::locks::Behavior;
 use drey_core::operation::{KeyValue, ReadMode, ReadOp, Reply};
 use drey_node::calls::requests::routed;
 
+use crate::Call;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::keyspace::Keyspace;
 use crate::keyspace::consul::session_uuid;
 use crate::programs::{Line, Program};
-use crate::{Backend, Call};
 
 /// This is room for several hundred groups.
 const GROUPS_BYTES_MAX: usize = 64 << 10;
@@ -27,7 +26,7 @@ pub async fn of_key(call: &Call, mode: ReadMode, bucket: BucketName, key: Key) -
     match (Keyspace { call, name: &bucket }).read_unreserved(mode, query, call.left_ms()).await {
         Ok((_, found)) => return Ok(found.entries.first().map(of_key_value).unwrap_or_default()),
         // Only a bucket without history can have streams.
-        Err(error) if Reason::of(&error) == Some(Reason::NoHistory) => {}
+        Err(error) if matches!(error.plain(), Error::NoHistory(_)) => {}
         Err(error) => return Err(error),
     }
     if !is_stream(call, mode, &bucket, &key).await? {

@@ -6,32 +6,22 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Entry, Operation, ReadMode, Reply, Write, WriteId};
 use drey_node::calls::requests::{self, Request, routed};
 
-use crate::{Backend, Call};
+use crate::Call;
 
 /// Reads the value of one key. Fails if it has a collection.
-pub async fn get<B: Backend>(
-    call: &Call<B>,
-    mode: ReadMode,
-    bucket: BucketName,
-    key: Key,
-) -> Result<Option<Entry>, Error> {
+pub async fn get(call: &Call, mode: ReadMode, bucket: BucketName, key: Key) -> Result<Option<Entry>, Error> {
     let entry = find(call, mode, bucket, key).await?;
     entry.iter().try_for_each(Entry::check_plain).map(|()| entry)
 }
 
 /// Reads one key, which may have a [collection](Entry::collection).
-pub async fn find<B: Backend>(
-    call: &Call<B>,
-    mode: ReadMode,
-    bucket: BucketName,
-    key: Key,
-) -> Result<Option<Entry>, Error> {
+pub async fn find(call: &Call, mode: ReadMode, bucket: BucketName, key: Key) -> Result<Option<Entry>, Error> {
     requests::Get { bucket, key }.send(|read| call.ask(routed(call.groups(), mode, read))).await
 }
 
 /// Reads several keys from one view of the bucket. Returns their entries in the same order.
-pub async fn get_many<B: Backend>(
-    call: &Call<B>,
+pub async fn get_many(
+    call: &Call,
     mode: ReadMode,
     bucket: BucketName,
     keys: Vec<Key>,
@@ -44,22 +34,18 @@ pub async fn get_many<B: Backend>(
 }
 
 /// Like [`get_many`], for a caller that needs only [`Entry::value_bytes`] of each value.
-pub async fn outlines<B: Backend>(
-    call: &Call<B>,
-    bucket: BucketName,
-    keys: Vec<Key>,
-) -> Result<Vec<Option<Entry>>, Error> {
+pub async fn outlines(call: &Call, bucket: BucketName, keys: Vec<Key>) -> Result<Vec<Option<Entry>>, Error> {
     requests::Outlines { bucket, keys }.send(|read| call.ask(routed(call.groups(), ReadMode::Linearizable, read))).await
 }
 
 /// Makes any write. [`Write`] says which reply each one gets.
-pub fn write<B: Backend>(call: &Call<B>, command: Command) -> impl Future<Output = Result<Reply, Error>> + use<'_, B> {
+pub fn write(call: &Call, command: Command) -> impl Future<Output = Result<Reply, Error>> + use<'_> {
     call.ask(Operation::Write(command))
 }
 
 /// Makes a write whose reply has a known type.
-pub fn send<B: Backend, W: Request<Operation = Write>>(
-    call: &Call<B>,
+pub fn send<W: Request<Operation = Write>>(
+    call: &Call,
     bucket: BucketName,
     id: Option<WriteId>,
     request: W,

@@ -19,9 +19,9 @@ use drey_node::calls::requests::{self, FromReply, Request};
 use drey_node::runtime;
 use futures_lite::{Stream, StreamExt};
 
+use crate::Call;
 use crate::budgets::budget::Permit;
 use crate::call::TIMEOUT_DEFAULT_MS;
-use crate::{Backend, Call};
 
 /// The options of a scan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -40,9 +40,9 @@ pub struct Scan {
 
 /// A page, and the part of the call that holds its memory until the page is sent
 /// ([`Call::reply_part`]).
-pub type PageWithCall<B = crate::AnyBackend> = (Page, Call<B>);
+pub type PageWithCall = (Page, Call);
 
-type Fetching<B> = Pin<Box<dyn Future<Output = Result<PageWithCall<B>, Error>>>>;
+type Fetching = Pin<Box<dyn Future<Output = Result<PageWithCall, Error>>>>;
 
 /// While the views of others take all room, a scan tries again to begin after pauses that grow between these times.
 /// A pause ends at a multiple of its length. So waiting scans begin together, and their views keep the same memory.
@@ -60,7 +60,7 @@ struct First {
 }
 
 impl First {
-    async fn page<B: Backend>(&self, call: &Call<B>) -> Result<Page, Error> {
+    async fn page(&self, call: &Call) -> Result<Page, Error> {
         let mut pause_ms = PAUSE_MS_MIN;
         let began_ms = runtime::now().mono_ms;
         loop {
@@ -85,12 +85,12 @@ impl First {
 }
 
 /// The pages of a scan. Each page is fetched after the one before it was taken.
-pub struct Pages<B: Backend> {
-    call: Call<B>,
+pub struct Pages {
+    call: Call,
     group: GroupId,
     first: Rc<First>,
     /// The page that is being fetched.
-    fetching: Option<Fetching<B>>,
+    fetching: Option<Fetching>,
     /// The view to fetch from, once it is open.
     view: Option<ViewId>,
     /// The deadline of the caller, if it has set one.
@@ -102,17 +102,12 @@ pub struct Pages<B: Backend> {
 
 /// Starts a scan. If the caller has set a deadline, it applies to all pages together. Otherwise,
 /// each page has the time limit of a call, and the whole scan has none.
-pub async fn scan<B: Backend>(call: &Call<B>, bucket: BucketName, scan: Scan) -> Result<Pages<B>, Error> {
+pub async fn scan(call: &Call, bucket: BucketName, scan: Scan) -> Result<Pages, Error> {
     scan_at(call, bucket, scan, None).await
 }
 
 /// Like [`scan`]. With `at`, reads a past state of a bucket with history.
-pub async fn scan_at<B: Backend>(
-    call: &Call<B>,
-    bucket: BucketName,
-    scan: Scan,
-    at: Option<Moment>,
-) -> Result<Pages<B>, Error> {
+pub async fn scan_at(call: &Call, bucket: BucketName, scan: Scan, at: Option<Moment>) -> Result<Pages, Error> {
     let Scan { mode, range, limit, reverse, keys_only } = scan;
     call.may_read_state(mode, &bucket, Some(at.unwrap_or_default())).await?;
     let group = group_of(&bucket, call.groups());
@@ -124,18 +119,18 @@ pub async fn scan_at<B: Backend>(
 }
 
 /// Like [`scan`], with the parts of collections: see [`ReadOp::Elements`].
-pub async fn scan_elements<B: Backend>(
-    call: &Call<B>,
+pub async fn scan_elements(
+    call: &Call,
     bucket: BucketName,
     mode: ReadMode,
     range: KeyRange,
     position: u64,
-) -> Result<Pages<B>, Error> {
+) -> Result<Pages, Error> {
     start(call, group_of(&bucket, call.groups()), mode, ReadOp::Elements { bucket, range, position }).await
 }
 
 /// Counts the keys of one moment. Unless the replica knows their number, that takes a scan without values.
-pub(crate) async fn count<B: Backend>(call: &Call<B>, bucket: BucketName) -> Result<u64, Error> {
+pub(crate) async fn count(call: &Call, bucket: BucketName) -> Result<u64, Error> {
     let group = group_of(&bucket, call.groups());
     let mut pages = start(call, group, ReadMode::Linearizable, ReadOp::Count { bucket, with_sizes: false }).await?;
     let mut keys = 0;
@@ -146,12 +141,7 @@ pub(crate) async fn count<B: Backend>(call: &Call<B>, bucket: BucketName) -> Res
 }
 
 /// Returns the version that a scan of the bucket would have now. The caller only needs the permission to read `key`.
-pub async fn current_version<B: Backend>(
-    call: &Call<B>,
-    mode: ReadMode,
-    bucket: BucketName,
-    key: &Key,
-) -> Result<Version, Error> {
+pub async fn current_version(call: &Call, mode: ReadMode, bucket: BucketName, key: &Key) -> Result<Version, Error> {
     let group = group_of(&bucket, call.groups());
     // The scan of an empty range reads no entry and keeps no view, so it need not wait for the client's other scans.
     let range = KeyRange { start: Some(key.as_bytes().clone()), end: Some(key.as_bytes().clone()) };
@@ -160,7 +150,7 @@ pub async fn current_version<B: Backend>(
     Ok(scan.send(|read| part.ask(Operation::Read(group, mode, read))).await?.version)
 }
 
-async fn start<B: Backend>(call: &Call<B>, group: GroupId, mode: ReadMode, first: ReadOp) -> Result<Pages<B>, Error> {
+async fn start(call: &Call, group: GroupId, mode: ReadMode, first: ReadOp) -> Result<Pages, Error> {
     let (end_ms, mut left_ms) = (call.end_ms(), call.left_ms());
     // Wait before there is a view, because the view would take the place of another client's.
     let permit = call.client().begin_scan(&mut left_ms).await?;
@@ -193,7 +183,7 @@ fn exported_bucket(first: &Operation) -> Option<&BucketName> {
     }
 }
 
-impl<B: Backend> Pages<B> {
+impl Pages {
     /// Begins to fetch the next page of a view, or the first page.
     fn fetch(&mut self, view: Option<ViewId>) {
         let left_ms = self.end_ms.map(|end_ms| end_ms.saturating_sub(runtime::now().mono_ms));
@@ -218,8 +208,8 @@ impl<B: Backend> Pages<B> {
     }
 }
 
-impl<B: Backend> Stream for Pages<B> {
-    type Item = Result<PageWithCall<B>, Error>;
+impl Stream for Pages {
+    type Item = Result<PageWithCall, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         if self.has_failed {
@@ -246,7 +236,7 @@ impl<B: Backend> Stream for Pages<B> {
     }
 }
 
-impl<B: Backend> Drop for Pages<B> {
+impl Drop for Pages {
     fn drop(&mut self) {
         let (fetching, view) = (self.fetching.take(), self.view);
         if fetching.is_none() && view.is_none() {

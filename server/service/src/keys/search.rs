@@ -12,12 +12,12 @@ use futures_lite::StreamExt;
 
 use crate::keys::scan::{Pages, Scan, scan_at};
 use crate::pattern::{Matcher, Pattern};
-use crate::{AnyBackend, Call, TimeSlice};
+use crate::{Call, TimeSlice};
 
 /// A search in progress.
 pub struct Search {
     /// `None` after the last step.
-    pages: Option<Pages<AnyBackend>>,
+    pages: Option<Pages>,
     matcher: Option<Matcher>,
     /// How many more entries are wanted.
     wanted: u64,

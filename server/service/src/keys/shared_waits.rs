@@ -39,8 +39,8 @@ pub(crate) struct Operations {
 
 impl Wait {
     /// Joins the read of this subject, unless that would take longer than `wait_ms`. Otherwise, sends a new one.
-    pub(crate) fn join<B: Backend>(
-        backend: &B,
+    pub(crate) fn join(
+        backend: &Backend,
         subject: &Operation,
         wait_ms: u64,
         operations: impl FnOnce() -> Operations,
@@ -111,7 +111,7 @@ impl Drop for Wait {
     }
 }
 
-fn sender_of<B: Backend>(backend: B, operation: Operation) -> Box<dyn Fn()> {
+fn sender_of(backend: Backend, operation: Operation) -> Box<dyn Fn()> {
     Box::new(move || {
         let backend = backend.clone();
         let operation = operation.clone();

@@ -16,22 +16,22 @@ use drey_node::{ClientId, runtime};
 use futures_lite::{Stream, stream};
 
 use super::shared_waits::{Operations, Wait};
+use crate::Call;
 use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
-use crate::{Backend, Call};
 
 /// How long a watcher waits for the memory of a large write.
 const TURN_WAIT_MS: u64 = 60_000;
 
 /// Changes, and the part of the call that holds their memory until they are sent
 /// ([`Call::reply_part`]).
-pub type ChangesWithCall<B = crate::AnyBackend> = (Changes, Call<B>);
+pub type ChangesWithCall = (Changes, Call);
 
 /// The changes of a watch.
-pub type ChangeStream<B> = Pin<Box<dyn Stream<Item = Result<ChangesWithCall<B>, Error>>>>;
+pub type ChangeStream = Pin<Box<dyn Stream<Item = Result<ChangesWithCall, Error>>>>;
 
-struct State<B: Backend> {
-    call: Call<B>,
+struct State {
+    call: Call,
     watcher: Watcher,
     /// The time before which the caller may see no change, until the watch has passed it.
     since_ms: u64,
@@ -45,11 +45,7 @@ struct State<B: Backend> {
 
 /// Starts a watch, and returns its first changes at once, even if there are none. Then there are
 /// further changes as they happen, and now and then none, with a later version.
-pub async fn watch<B: Backend>(
-    call: &Call<B>,
-    bucket: BucketName,
-    watch: Watch,
-) -> Result<(ChangesWithCall<B>, ChangeStream<B>), Error> {
+pub async fn watch(call: &Call, bucket: BucketName, watch: Watch) -> Result<(ChangesWithCall, ChangeStream), Error> {
     watch.range.check()?;
     let (permit, range) = begin(call, &watch.range, 1)?;
     let (bucket, watch) = (BucketName::new(bucket.as_str().to_owned())?, Watch { range, ..watch });
@@ -93,7 +89,7 @@ fn hidden_before(first: Version) -> Error {
 
 /// Counts a watch of a range, and returns a copy of the range. The buffer in which that arrived may be
 /// much larger.
-pub(crate) fn begin<B: Backend>(call: &Call<B>, range: &KeyRange, places: usize) -> Result<(Permit, KeyRange), Error> {
+pub(crate) fn begin(call: &Call, range: &KeyRange, places: usize) -> Result<(Permit, KeyRange), Error> {
     let bytes = [&range.start, &range.end].into_iter().flatten().map(Bytes::len).sum::<usize>();
     // The read that waits at the shard has an encoded copy, and a decoded one.
     let permit = call.client().begin_watch_with(places, 3 * bytes)?;
@@ -102,13 +98,13 @@ pub(crate) fn begin<B: Backend>(call: &Call<B>, range: &KeyRange, places: usize)
 }
 
 /// Reads the next changes. Waits for them for at most `left_ms`.
-async fn read<B: Backend>(
-    call: &Call<B>,
+async fn read(
+    call: &Call,
     watching: &Watching,
     watcher: &mut Watcher,
     since_ms: &mut u64,
     left_ms: u64,
-) -> Result<ChangesWithCall<B>, Error> {
+) -> Result<ChangesWithCall, Error> {
     loop {
         let part = call.new_part(left_ms);
         let Operation::Read(group, mode, ReadOp::Changes { mut read, .. }) = watcher.next_read()? else {

@@ -11,7 +11,7 @@ use drey_node::ClientId;
 use drey_node::calls::states;
 
 use super::Keyspace;
-use crate::{Backend, audit};
+use crate::audit;
 
 /// The retention period of a home for etcd's API. Many clients never compact, and their history would fill a quota.
 const HISTORY_MS: u64 = 24 * 60 * 60 * 1_000;
@@ -39,7 +39,7 @@ impl Keyspace<'_> {
 
     pub(super) async fn open_home_with(self, writes: impl IntoIterator<Item = Write>) -> Result<(), Error> {
         let Keyspace { call, name } = self;
-        let Ok(node) = call.backend().node() else { return Ok(()) };
+        let node = call.backend().node();
         // A local read is enough for nearly all connections, and also works without a quorum.
         for mode in [ReadMode::Local, ReadMode::Linearizable] {
             let Some(state) = states::of_bucket(node, mode, name).await? else { return Ok(()) };
@@ -51,7 +51,7 @@ impl Keyspace<'_> {
         for write in writes {
             let operation = Operation::Write(Command { bucket: name.clone(), id: None, write });
             match call.backend().request(ClientId::default(), operation, call.left_ms()).await {
-                Err(Error::Refused(why)) => {
+                Err(Error::Refused(why) | Error::Importing(why)) => {
                     return Err(Error::Refused(format!(
                         "the clients of etcd and Consul cannot use bucket {name}: {why}"
                     )));

@@ -21,7 +21,7 @@ use drey_node::{ClientId, runtime};
 
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::large_json::ITEMS_ON_EXECUTOR_MAX;
-use crate::{Backend, Call, buckets, wrong_reply};
+use crate::{Call, buckets, wrong_reply};
 pub use watch::{Batch, Watcher};
 
 /// The size of a result in a reply, without its entries.

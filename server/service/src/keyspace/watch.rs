@@ -13,7 +13,7 @@ use super::{Keyspace, outcome, wrong_outcome};
 use crate::budgets::budget::Permit;
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
 use crate::keys::shared_waits::{Operations, Wait};
-use crate::{Backend, Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
+use crate::{Call, TIMEOUT_DEFAULT_MS, TIMEOUT_MAX_MS};
 
 /// The size of the events that a read returns while there are more.
 const LARGE_BYTES: usize = 512 << 10;

@@ -5,8 +5,8 @@ use std::borrow::Cow;
 use super::name_of;
 use super::schema::{self, Field, Schema, Shape, Type};
 use super::tree::{self, DEPTH_MAX, FIELDS_MAX, Members, Node};
-use crate::protobuf::{Content, Fields};
 use crate::text::moment::format_time;
+use drey_core::codec::protobuf::{Content, Fields};
 
 /// How many bytes and fields decide whether an unknown field is text or a message.
 const GUESSED_MAX: usize = 64;
@@ -22,8 +22,8 @@ struct Decoder {
 impl Decoder {
     fn members<'a>(&mut self, message: &'a [u8], schema: Schema, depth: usize) -> Members<'a> {
         let mut members = Members::new();
-        for field in Fields(message) {
-            let Ok((number, content)) = field else {
+        for field in Fields(message).checked() {
+            let Some((number, content)) = field else {
                 members.push(tree::damaged());
                 break;
             };
@@ -106,7 +106,7 @@ impl Decoder {
         match content {
             Content::Number(number) => Node::word(number.cast_signed()),
             Content::Bytes(bytes) if is_message(bytes) => Node::Map(self.members(bytes, &[], depth + 1)),
-            Content::Bytes(bytes) => Node::data(bytes),
+            Content::Bytes(_) | Content::GroupMark => Node::data(content.bytes()),
         }
     }
 }
@@ -114,7 +114,7 @@ impl Decoder {
 /// Short texts can be valid messages by chance, but they have no control characters.
 fn is_message(bytes: &[u8]) -> bool {
     bytes.iter().take(GUESSED_MAX).any(u8::is_ascii_control)
-        && Fields(bytes).take(GUESSED_MAX).all(|field| field.is_ok())
+        && Fields(bytes).checked().take(GUESSED_MAX).all(|field| field.is_some())
 }
 
 fn is_zero(node: &Node<'_>) -> bool {

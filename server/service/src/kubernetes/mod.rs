@@ -23,7 +23,7 @@ use std::fmt;
 
 use drey_core::printable::printable;
 
-use crate::protobuf::Fields;
+use drey_core::codec::protobuf::Fields;
 pub use lines::{Field, changes};
 pub use secrets::Secrets;
 use tree::{Members, Node};

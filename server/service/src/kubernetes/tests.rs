@@ -1,6 +1,5 @@
 use super::schema::{MESSAGES, Type};
 use super::*;
-use crate::protobuf::Message;
 
 fn message() -> Message {
     Message::default()
@@ -147,5 +146,36 @@ fn any_bytes_give_bounded_and_escaped_lines() {
             assert!(shown.iter().map(String::len).sum::<usize>() < lines::BYTES_MAX + (128 << 10));
             assert!(!shown.concat().contains(char::is_control));
         }
+    }
+}
+
+/// A message that is being written.
+#[derive(Default)]
+struct Message(Vec<u8>);
+
+impl Message {
+    fn number(self, number: u64, value: u64) -> Message {
+        self.varint(number << 3).varint(value)
+    }
+
+    fn bytes(self, number: u64, bytes: impl AsRef<[u8]>) -> Message {
+        let mut message = self.varint(number << 3 | 2).varint(bytes.as_ref().len() as u64);
+        message.0.extend_from_slice(bytes.as_ref());
+        message
+    }
+
+    fn varint(mut self, mut value: u64) -> Message {
+        while value >= 0x80 {
+            self.0.push(value as u8 | 0x80);
+            value >>= 7;
+        }
+        self.0.push(value as u8);
+        self
+    }
+}
+
+impl AsRef<[u8]> for Message {
+    fn as_ref(&self) -> &[u8] {
+        &self.0
     }
 }

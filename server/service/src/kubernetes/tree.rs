@@ -3,8 +3,6 @@
 use std::borrow::Cow;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use drey_core::sorted::IndirectSort;
-
 use super::name_of;
 
 /// A large Pod has a few thousand fields, at a depth of 12.
@@ -76,7 +74,7 @@ pub(super) fn shorten_managed_fields(object: &mut Members<'_>) {
     let Node::List(entries) = managed else { return };
     let managers = entries.iter().filter_map(|entry| entry.text_of("manager")).take(MANAGERS_SHOWN_MAX);
     let mut managers: Vec<String> = managers.map(name_of).collect();
-    managers.indirect_sort();
+    managers.sort();
     managers.dedup();
     *managed = Node::Word(format!("(by {})", managers.join(", ")));
 }

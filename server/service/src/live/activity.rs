@@ -6,7 +6,7 @@ use drey_client::proto::{self, ActivityRequest, ActivityResponse};
 use drey_core::Error;
 use drey_node::{ACTIVITY_STEP, ActivityStep};
 
-use crate::{Backend, Call};
+use crate::Call;
 
 /// Returns the activity of the member that the request names, or of this node.
 pub async fn activity(call: &Call, request: ActivityRequest) -> Result<ActivityResponse, Error> {
@@ -14,7 +14,7 @@ pub async fn activity(call: &Call, request: ActivityRequest) -> Result<ActivityR
     if let Some(other) = call.other_member(&member)? {
         return other.ask(|client| async move { client.activity("", since_ms).await }).await;
     }
-    let steps = call.backend().node()?.activity(since_ms).into_iter().map(step).collect();
+    let steps = call.backend().node().activity(since_ms).into_iter().map(step).collect();
     Ok(ActivityResponse { step_ms: ACTIVITY_STEP.as_millis() as u32, steps })
 }
 

@@ -12,7 +12,7 @@ use drey_node::runtime;
 
 use super::records::Records;
 use super::{CALLS_ARE_WATCHED, Subject, busiest, for_each_watcher, slowest};
-use crate::{Backend, Call};
+use crate::Call;
 
 /// The most characters of a key that are shown.
 const KEY_CHARS_MAX: usize = 200;
@@ -79,11 +79,11 @@ impl Ended<'_> {
     }
 }
 
-impl<B: Backend> Call<B> {
+impl Call {
     pub(super) fn record(&self, ended: &Ended<'_>) {
         // The tenants of a bucket see its records, so only `drey tail` shows the refused call of a stranger.
         let is_stranger = |bucket: &BucketName| !self.caller().uses(&self.backend().access(), bucket.as_str());
-        let Some(records) = self.records() else { return };
+        let records = self.records();
         let drawn = busiest::draw(ended.commands.count());
         let is_slow = ended.took >= slowest::SLOW_CALL && !ended.waits();
         if drawn.is_none() && !is_slow && !records.monitor.is_wanted() && !CALLS_ARE_WATCHED.load(Ordering::Relaxed) {
@@ -121,9 +121,9 @@ impl<B: Backend> Call<B> {
     }
 
     /// Returns the records of the node. The budgets of its clients remember them, because each call needs them.
-    fn records(&self) -> Option<&Records> {
-        let node = self.backend().node().ok()?;
-        Some(self.client().budgets().records.get_or_init(|| Records::of(node)))
+    fn records(&self) -> &Records {
+        let node = self.backend().node();
+        self.client().budgets().records.get_or_init(|| Records::of(node))
     }
 
     fn describe(&self, ended: &Ended<'_>, place: usize) -> ServedCall {
@@ -163,7 +163,8 @@ impl<B: Backend> Call<B> {
 
     /// Returns how long the last sync of the log took that has the bucket of a write.
     fn sync_us(&self, ended: &Ended<'_>) -> u64 {
-        let (Ok(node), Some(bucket)) = (self.backend().node(), ended.bucket()) else { return 0 };
+        let node = self.backend().node();
+        let Some(bucket) = ended.bucket() else { return 0 };
         if !ended.subject.is_some_and(|subject| subject.is_write) {
             return 0;
         }

@@ -2,13 +2,13 @@
 //! see them.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use drey_client::proto::{BusyClient, BusyKey, CallsRequest, CallsResponse};
 pub use drey_client::proto::{ServedCall, SlowCall};
 use drey_core::Error;
-use drey_core::sorted::{IndirectSort, SortedMap};
 use drey_core::system::{Grant, Permission};
 use drey_node::calls::buckets::join_all;
 use drey_node::node::program_state::state_of;
@@ -20,7 +20,7 @@ pub use super::calls::{Commands, printable_key};
 use super::monitor::Monitor;
 pub use super::slowest::SLOW_CALL;
 use super::slowest::{self, SlowCalls};
-use crate::{Backend, Call};
+use crate::Call;
 
 const LIMIT_DEFAULT: usize = 10;
 /// The most items of a list.
@@ -141,7 +141,7 @@ async fn of_member(call: &Call, member: &str, wanted: &Visible) -> Result<CallsR
         let request = CallsRequest { buckets: wanted.names(), limit: LIMIT_MAX as u32, ..CallsRequest::default() };
         return other.ask(|client| async move { client.calls(request).await }).await;
     }
-    let node = call.backend().node()?;
+    let node = call.backend().node();
     let members = drey_node::node::instruments::members(node);
     let name = members.get(node.node_id()).map_or("", |own| &own.name);
     let records = Records::of(node);
@@ -159,7 +159,7 @@ async fn of_member(call: &Call, member: &str, wanted: &Visible) -> Result<CallsR
 }
 
 async fn of_all(call: &Call, wanted: &Visible) -> Result<CallsResponse, Error> {
-    let members = drey_node::node::instruments::members(call.backend().node()?);
+    let members = drey_node::node::instruments::members(call.backend().node());
     let ask = async |name: &str| {
         let late = async {
             runtime::sleep(ANSWER_TIMEOUT).await;
@@ -169,7 +169,7 @@ async fn of_all(call: &Call, wanted: &Visible) -> Result<CallsResponse, Error> {
     };
     let answers = join_all(members.iter().map(|member| Box::pin(ask(&member.name)))).await;
     let mut all = CallsResponse::default();
-    let (mut keys, mut clients) = (SortedMap::new(), SortedMap::new());
+    let (mut keys, mut clients) = (BTreeMap::new(), BTreeMap::new());
     for (member, answer) in members.iter().zip(answers) {
         let Ok(answer) = answer else {
             all.missing.push(member.name.clone());
@@ -198,9 +198,9 @@ async fn of_all(call: &Call, wanted: &Visible) -> Result<CallsResponse, Error> {
 }
 
 fn ranked(mut found: CallsResponse, limit: usize) -> CallsResponse {
-    found.slowest.indirect_sort_by_key(|slow| Reverse(slowest::duration_us(slow)));
-    found.keys.indirect_sort_by(|one, other| other.calls_per_second.total_cmp(&one.calls_per_second));
-    found.clients.indirect_sort_by(|one, other| other.calls_per_second.total_cmp(&one.calls_per_second));
+    found.slowest.sort_by_key(|slow| Reverse(slowest::duration_us(slow)));
+    found.keys.sort_by(|one, other| other.calls_per_second.total_cmp(&one.calls_per_second));
+    found.clients.sort_by(|one, other| other.calls_per_second.total_cmp(&one.calls_per_second));
     found.slowest.truncate(limit);
     found.keys.truncate(limit);
     found.clients.truncate(limit);

@@ -13,7 +13,7 @@ use futures_lite::{Stream, future, stream};
 use tracing::Level;
 
 use super::{Filter, Item, LogLine, News, Watch};
-use crate::{Backend, Call, TIMEOUT_DEFAULT_MS};
+use crate::{Call, TIMEOUT_DEFAULT_MS};
 
 /// How often the events for a watcher are sent. This is fast enough for people, and saves messages.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -33,7 +33,7 @@ pub async fn follow(call: &Call, mut request: TailRequest) -> Result<Tail, Error
         return Ok(Box::pin(of_other(other, request, watcher).await?));
     }
     // Tests without a node cannot watch.
-    call.backend().node()?;
+    call.backend().node();
     let follows = request.follow.unwrap_or(true);
     let recent = request.recent as usize;
     let state = (Watch::start(filter(request)?, recent)?, watcher, true);

@@ -9,7 +9,7 @@ use drey_core::Error;
 
 use super::Subject;
 use super::calls::{Commands, Ended};
-use crate::{Backend, Call};
+use crate::Call;
 
 /// What the operations of the current request have done so far.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ struct Alone;
 
 impl Commands for Alone {}
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Begins a request. The operations of this call, and of the parts that it creates from now on, belong to it.
     pub fn begin_request(&self) -> Instant {
         let trace = self.trace.get_or_init(Rc::default);

@@ -2,7 +2,6 @@
 
 use std::fmt;
 
-use drey_core::sorted::IndirectSort;
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
@@ -50,7 +49,7 @@ impl Levels {
     pub(super) fn filter(&self) -> Targets {
         // A later level replaces an earlier one for the same target.
         let mut targets: Vec<_> = self.0.iter().collect();
-        targets.indirect_sort_by_key(|(target, _)| target.len());
+        targets.sort_by_key(|(target, _)| target.len());
         let moved = targets
             .into_iter()
             .filter(|(target, _)| target.starts_with("drey_server") || target.starts_with("drey_io"))

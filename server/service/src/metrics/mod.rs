@@ -9,13 +9,13 @@ pub mod rpc_counts;
 mod sample;
 mod text;
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use drey_client::proto::Finding;
 use drey_core::Error;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, GroupStatus, LimitStatus, ReadMode};
-use drey_core::sorted::SortedMap;
 use drey_node::metrics::Measured;
 use drey_node::metrics::peer_traffic::PeerTraffic;
 use drey_node::store::StoreReads;
@@ -24,7 +24,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::{Backend, Call, findings, history, status};
+use crate::{Call, findings, history, status};
 use text::Writer;
 
 pub use sample::sample;
@@ -35,7 +35,7 @@ const MEMORY_POOLS: [&str; 6] =
     ["request_bytes", "reply_bytes", "task_bytes", "held_bytes", "message_bytes", "buffer_bytes"];
 
 /// Returns all metrics of the node as text.
-pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<String, Error> {
+pub async fn metrics(call: &Call, format: Format) -> Result<String, Error> {
     let status = status::status(call).await?;
     let backend = call.backend();
     let (readiness, mut buckets) = (backend.readiness(), backend.largest_buckets(&status).await);
@@ -43,7 +43,7 @@ pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<Strin
     if !rules.is_open() {
         buckets.retain(|bucket| call.caller().may_see(&rules, bucket.name.as_str()));
     }
-    let described = async { history::describe_all_in(ReadMode::Local, backend.node()?, buckets.clone()).await }.await;
+    let described = async { history::describe_all_in(ReadMode::Local, backend.node(), buckets.clone()).await }.await;
     let histories = described.into_iter().flatten().filter_map(|(bucket, history)| Some((bucket.name, history?.bytes)));
     let histories = histories.collect();
     let mut registry = Registry::default();
@@ -53,12 +53,12 @@ pub async fn metrics<B: Backend>(call: &Call<B>, format: Format) -> Result<Strin
         buckets,
         histories,
         measured: backend.measured(),
-        backup: backend.node().ok().and_then(drey_backup::Status::of),
-        standby: backend.node().ok().and_then(standby_of),
-        findings: backend.node().map(findings::current).unwrap_or_default(),
-        peer_traffic: backend.node().map(drey_node::node::instruments::peer_traffic).unwrap_or_default(),
+        backup: drey_backup::Status::of(backend.node()),
+        standby: standby_of(backend.node()),
+        findings: findings::current(backend.node()),
+        peer_traffic: drey_node::node::instruments::peer_traffic(backend.node()),
         rpcs: rpc_counts::totals(),
-        memory: backend.node().map(drey_node::memory::in_use::memory_in_use).unwrap_or_default(),
+        memory: drey_node::memory::in_use::memory_in_use(backend.node()),
     }));
     format.write(&registry).map_err(|_| Error::NotReady("the metrics cannot be written".into()))
 }
@@ -82,7 +82,7 @@ struct Snapshot {
     standby: Option<(String, Option<u64>)>,
     findings: Vec<Finding>,
     peer_traffic: PeerTraffic,
-    rpcs: SortedMap<&'static str, rpc_counts::Totals>,
+    rpcs: BTreeMap<&'static str, rpc_counts::Totals>,
     /// The parts of its memory that no limit counts.
     memory: Vec<(&'static str, u64)>,
 }

@@ -1,10 +1,10 @@
 //! Counts the calls of etcd's API by their method and their outcome. Each thread has its own counts, so that no
 //! call waits for the lock of another.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use drey_core::sorted::SortedMap;
 use drey_node::metrics::{Durations, Histogram};
 use tonic::Code;
 
@@ -21,7 +21,7 @@ struct Counts {
     sent_bytes: u64,
 }
 
-type ByMethod = Mutex<SortedMap<&'static str, Counts>>;
+type ByMethod = Mutex<BTreeMap<&'static str, Counts>>;
 
 static THREADS: Mutex<Vec<Arc<ByMethod>>> = Mutex::new(Vec::new());
 
@@ -82,14 +82,14 @@ pub(super) struct Totals {
     pub(super) is_stream: bool,
     pub(super) started: u64,
     /// By the number of the code.
-    pub(super) handled: SortedMap<usize, u64>,
+    pub(super) handled: BTreeMap<usize, u64>,
     pub(super) durations: Durations,
     pub(super) received_bytes: u64,
     pub(super) sent_bytes: u64,
 }
 
-pub(super) fn totals() -> SortedMap<&'static str, Totals> {
-    let mut all: SortedMap<&str, Totals> = SortedMap::new();
+pub(super) fn totals() -> BTreeMap<&'static str, Totals> {
+    let mut all: BTreeMap<&str, Totals> = BTreeMap::new();
     for thread in locked(&THREADS).iter() {
         for (method, counts) in locked(thread).iter() {
             let sum = all.entry(method).or_default();

@@ -16,8 +16,8 @@ use drey_node::runtime;
 
 use super::statuses;
 use super::vote::{read_votes, run_phase};
+use crate::Call;
 use crate::large_json::on_own_thread;
-use crate::{Backend, Call};
 
 /// The chosen member waits for the lost ones before it answers.
 const FORWARDED_WITHIN: Duration = Duration::from_secs(20);
@@ -31,7 +31,7 @@ pub(super) async fn promote(call: &Call, request: PromoteRequest) -> Result<Prom
         return administration.audit(&action, other.ask(forward).await);
     }
     let PromoteRequest { region, member, .. } = &request;
-    let node = call.backend().node()?;
+    let node = call.backend().node();
     let known = members(node);
     known.check_candidates(region, 1)?;
     // The answers are newer than this, so a lag that counts from here never states too late a time.

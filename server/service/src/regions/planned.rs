@@ -12,9 +12,9 @@ use drey_node::calls::Ask;
 use drey_node::calls::requests::{FromReply, MembersReply};
 
 use super::{command_of, is_about_to_name, statuses};
+use crate::Call;
 use crate::members::Administration;
 use crate::text::duration;
-use crate::{Backend, Call};
 
 /// Writes wait for the new voters, so these must not be further behind than this.
 const LAG_MS_MAX: u64 = 3_000;
@@ -30,7 +30,7 @@ pub(super) async fn promote_all(call: &Call) -> Result<PromoteResponse, Error> {
 
 pub(super) async fn promote(call: &Call, region: &str) -> Result<PromoteResponse, Error> {
     let administration = call.administration().await?;
-    let is_naming = is_about_to_name(call.backend().node()?, region);
+    let is_naming = is_about_to_name(call.backend().node(), region);
     let members = call.read_members().await?;
     if members.format() < FORMAT_WITH_REGIONS {
         return Err(Error::Refused("regions need a newer data format: upgrade all members first".to_owned()));
@@ -107,8 +107,8 @@ fn obstacle(Member { name, .. }: &Member, status: &StatusResponse) -> Option<Str
     }
 }
 
-async fn store<B: Backend>(
-    administration: &Administration<'_, B>,
+async fn store(
+    administration: &Administration<'_>,
     call: &Call,
     change: RegionChange,
 ) -> Result<PromoteResponse, Error> {

@@ -7,14 +7,14 @@ use drey_core::system::{Member, check_name};
 use drey_node::calls::buckets::join_all;
 use drey_node::node::promotion::{accept_ballot, promotion_vote};
 
+use crate::Call;
 use crate::large_json::on_own_thread;
-use crate::{Backend, Call};
 
 /// `Cluster.ClaimPromotion`.
 pub async fn claim(call: &Call, request: ClaimPromotionRequest) -> Result<ClaimPromotionResponse, Error> {
     call.administration_without_quorum()?;
     check_name(&request.member)?;
-    let node = call.backend().node()?.clone();
+    let node = call.backend().node().clone();
     let phase = if request.vote { Phase::Vote } else { Phase::Promise };
     let ballot = Ballot { number: request.ballot, candidate: request.member };
     let take_part =

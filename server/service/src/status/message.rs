@@ -14,7 +14,7 @@ use drey_node::{NodeStatus, OtherMember, Role, runtime};
 use futures_lite::future;
 
 use crate::members::MemberRef;
-use crate::{Backend, Call, findings};
+use crate::{Call, findings};
 
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -26,7 +26,7 @@ pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResp
         }
         Some((other, name)) => other.ask(|client| async move { client.status_of(&name).await }).await?,
         None if request.probe_disk => {
-            let disk_hangs = drey_node::files::disk_probe::does_disk_hang(call.backend().node()?).await;
+            let disk_hangs = drey_node::files::disk_probe::does_disk_hang(call.backend().node()).await;
             StatusResponse { disk_hangs, ..of_this_node(call).await? }
         }
         None => of_this_node(call).await?,
@@ -41,7 +41,7 @@ pub async fn of_member(call: &Call, request: StatusRequest) -> Result<StatusResp
 /// Returns whom to ask for the status of a member, and for which name. That is the member itself, or the relay of its link.
 fn way_to(call: &Call, name: &str) -> Result<Option<(OtherMember, String)>, Error> {
     let Some(member) = call.other_member(name)? else { return Ok(None) };
-    let node = call.backend().node()?;
+    let node = call.backend().node();
     let members = drey_node::node::instruments::members(node);
     let mut relayed = drey_node::node::instruments::relayed_members(node).into_iter();
     let relay = relayed.find(|(peer, _)| members.get(*peer).is_some_and(|peer| peer.name == name));
@@ -52,8 +52,8 @@ fn way_to(call: &Call, name: &str) -> Result<Option<(OtherMember, String)>, Erro
 }
 
 /// Fails if another member reaches a third one only through this one, whose removal would cut their link.
-pub(crate) async fn check_is_no_relay<B: Backend>(call: &Call<B>, relay: &MemberRef) -> Result<(), Error> {
-    let Ok(node) = call.backend().node() else { return Ok(()) };
+pub(crate) async fn check_is_no_relay(call: &Call, relay: &MemberRef) -> Result<(), Error> {
+    let node = call.backend().node();
     let status = call.backend().status().await?;
     let is_named = |member: &&Member| match relay {
         MemberRef::Id(id) => member.id == *id,
@@ -96,7 +96,7 @@ pub async fn of_others(call: &Call, own: &StatusResponse) -> Vec<StatusResponse>
 
 async fn of_this_node(call: &Call) -> Result<StatusResponse, Error> {
     let mut status = response(super::status(call).await?);
-    let Ok(node) = call.backend().node() else { return Ok(status) };
+    let node = call.backend().node();
     let replicas = drey_node::node::instruments::replicas(node, |_| true);
     for group in &mut status.groups {
         add_readiness(group, replicas.iter().find(|replica| replica.report.group.0 == group.id));

@@ -52,7 +52,7 @@ impl Probe {
     }
 
     /// Fails with the reason if the node does not pass.
-    pub fn run(self, backend: &impl Backend, exclusions: &Exclusions) -> Result<(), Error> {
+    pub fn run(self, backend: &Backend, exclusions: &Exclusions) -> Result<(), Error> {
         let is_excluded = |check: &str| exclusions.names.iter().any(|name| name == check);
         if self == Probe::Health
             && !is_excluded(NO_SPACE)
@@ -75,12 +75,12 @@ impl Probe {
     }
 }
 
-fn why_not_ready(backend: &impl Backend) -> Option<String> {
+fn why_not_ready(backend: &Backend) -> Option<String> {
     Some(match backend.readiness() {
         readiness if readiness.is_ready() => return None,
         Readiness { is_catching_up: true, .. } => {
-            let hindered = backend.node().map(|node| replicas(node, |replica| replica.obstacle.is_some()));
-            match hindered.iter().flatten().find_map(|replica| Some((replica.report.group, replica.obstacle?))) {
+            let hindered = replicas(backend.node(), |replica| replica.obstacle.is_some());
+            match hindered.iter().find_map(|replica| Some((replica.report.group, replica.obstacle?))) {
                 Some((group, obstacle)) => format!("in group {group}, this node {obstacle}"),
                 None if backend.access().awaits_administrator => "the cluster has no administrator yet".to_owned(),
                 None => format!("this node {}", Obstacle::Behind),
@@ -94,11 +94,11 @@ fn why_not_ready(backend: &impl Backend) -> Option<String> {
 }
 
 /// Returns whether the node has no space for new data.
-pub fn lacks_space(backend: &impl Backend) -> bool {
+pub fn lacks_space(backend: &Backend) -> bool {
     why_no_space(backend).is_some()
 }
 
-fn why_no_space(backend: &impl Backend) -> Option<String> {
-    let findings = backend.node().map(crate::findings::current).unwrap_or_default();
+fn why_no_space(backend: &Backend) -> Option<String> {
+    let findings = crate::findings::current(backend.node());
     findings.into_iter().find(|finding| means_no_space(finding, None)).map(|finding| finding.summary)
 }

@@ -219,7 +219,10 @@ impl health::health_server::Health for Health {
         request: Request<health::HealthCheckRequest>,
     ) -> Result<Response<health::HealthCheckResponse>, Status> {
         match request.get_ref().service.as_str() {
-            "" | "drey.v1.Kv" | "drey.v1.Buckets" | "drey.v1.Cluster" => {
+            service
+                if ["", "drey.v1.Kv", "drey.v1.Buckets", "drey.v1.Cluster"].contains(&service)
+                    || service.starts_with(drey_client::CLUSTER_SERVICE_PREFIX) =>
+            {
                 let status = health::health_check_response::ServingStatus::Serving.into();
                 Ok(Response::new(health::HealthCheckResponse { status }))
             }

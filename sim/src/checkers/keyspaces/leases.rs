@@ -1,8 +1,9 @@
 //! The times of leases: each lasts as long as its holder was promised, and none returns after its end.
 
+use std::collections::BTreeMap;
+
 use drey_core::Version;
 use drey_core::operation::keyspace::Lease;
-use drey_core::sorted::SortedMap;
 
 use crate::checkers::expiry::WALL_CLOCK_SKEW_MS_MAX;
 use crate::checkers::{Violation, ensure};
@@ -12,7 +13,7 @@ const DESCRIBED: &str = "a lease has the time of its grant, until it ends for go
 
 /// What clients have learned about the leases of one keyspace.
 #[derive(Default)]
-pub(crate) struct Lifetimes(SortedMap<u64, Lifetime>);
+pub(crate) struct Lifetimes(BTreeMap<u64, Lifetime>);
 
 #[derive(Debug, Default)]
 struct Lifetime {

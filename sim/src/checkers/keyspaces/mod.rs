@@ -6,6 +6,7 @@
 mod leases;
 mod model;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -16,7 +17,6 @@ use drey_core::operation::keyspace::{
     Event, EventsRead, FIRST_VERSION, Found, ImportStep, ImportedChange, Lease, Query,
 };
 use drey_core::operation::{Branch, KeyValue, Transaction, TransactionOp};
-use drey_core::sorted::{SortedMap, SortedSet};
 
 use super::{Violation, ensure};
 use crate::plan::Plan;
@@ -150,7 +150,7 @@ impl Observations {
             (0..).zip(events).map(change).collect::<Vec<_>>()
         };
         let changes: Vec<ImportedChange> = versions.flat_map(changes_of).collect();
-        let ids: SortedSet<u64> = keys.iter().map(|key| key.lease).chain(changes.iter().map(|it| it.lease)).collect();
+        let ids: BTreeSet<u64> = keys.iter().map(|key| key.lease).chain(changes.iter().map(|it| it.lease)).collect();
         let leases = ids.into_iter().filter(|id| *id != 0).map(|id| Lease::new(id, 500 * rng.below(2), 0)).collect();
 
         let (some, rest) = keys.split_at(keys.len() / 2);
@@ -191,8 +191,8 @@ impl Observations {
     }
 
     /// Returns the versions that the answered transactions have written.
-    fn check_transactions(&self) -> Result<SortedSet<u64>, Violation> {
-        let mut written = SortedSet::new();
+    fn check_transactions(&self) -> Result<BTreeSet<u64>, Violation> {
+        let mut written = BTreeSet::new();
         for (transaction, at, steps) in self.answered.iter().filter(|(_, at, _)| *at < self.first_unknown()) {
             let writes = steps.iter().any(|step| matches!(step, Step::Changed(1.., _)));
             let (run, events) = (
@@ -232,7 +232,7 @@ impl Observations {
             ensure(are_equal, WHOLE, || format!("lease {lease} has {keys:?} in {range:?} of {state:?}"))?;
         }
         // With more keys than one version removes, a lease ends before the last of them.
-        let gone: SortedMap<u64, Version> = self.leases.gone().filter(|_| self.removed_keys_max.is_none()).collect();
+        let gone: BTreeMap<u64, Version> = self.leases.gone().filter(|_| self.removed_keys_max.is_none()).collect();
         for (version, state) in (0..).zip(&self.states) {
             let left = state.values().find(|key| gone.get(&key.lease).is_some_and(|at| at.0 <= version));
             ensure(left.is_none(), WHOLE, || format!("its lease was gone at {version}, but not {left:?}"))?;

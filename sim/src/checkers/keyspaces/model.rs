@@ -1,5 +1,7 @@
 //! Runs a transaction on the states of a keyspace, as etcd describes it.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use drey_core::Version;
 use drey_core::name::{Key, KeyRange};
@@ -8,9 +10,8 @@ use drey_core::operation::{
     BatchOp, Branch, Comparison, Condition, Entry, KeyValue, Operand, Relation, Transaction, TransactionOp,
     TransactionResult,
 };
-use drey_core::sorted::{IndirectSort, SortedMap};
 
-pub(super) type State = SortedMap<Bytes, KeyValue>;
+pub(super) type State = BTreeMap<Bytes, KeyValue>;
 
 /// A part of the results of a transaction, in the order in which it runs.
 #[derive(Debug, PartialEq, Eq)]
@@ -185,7 +186,7 @@ impl Run<'_> {
         entries.retain(|found| {
             !query.count_only && query.created.contains(&found.created) && query.versions.contains(&found.entry.version)
         });
-        entries.indirect_sort_by(|one, other| {
+        entries.sort_by(|one, other| {
             let order = match query.sort {
                 Some(SortField::Version) => one.entry.version.cmp(&other.entry.version),
                 Some(SortField::Value) => one.entry.value.cmp(&other.entry.value),

@@ -1,11 +1,12 @@
 //! Drills on histories: one replaces a bucket in a restore, and one ends during a scan.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use drey_core::archive::{Part, Record, expiring_batches, restoring_batches, unfinished_names};
 use drey_core::limits::{BUCKETS_PER_GROUP_MAX, FORMER_VALUE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{ChangesRead, Moment, Page, ReadOp, Reply, Write};
-use drey_core::sorted::SortedMap;
 use drey_core::{Error, Version};
 
 use super::archives::archive;
@@ -16,7 +17,7 @@ const KEEP_MS: u64 = 3_600_000;
 const BUSY_VERSIONS: usize = 40;
 
 /// The keys and values after each version.
-type States = Vec<(Version, SortedMap<Bytes, Bytes>)>;
+type States = Vec<(Version, BTreeMap<Bytes, Bytes>)>;
 
 pub(super) fn histories(client: &mut DrillClient<'_>) -> Result<(), Stop> {
     restored_history(client)?;
@@ -102,7 +103,7 @@ pub(super) fn large_history(client: &mut DrillClient<'_>) -> Result<(), Stop> {
 
 /// Writes one key often, and its neighbors seldom.
 fn write_states(client: &mut DrillClient<'_>) -> Result<States, Stop> {
-    let (mut states, mut state) = (States::new(), SortedMap::new());
+    let (mut states, mut state) = (States::new(), BTreeMap::new());
     for number in 0..BUSY_VERSIONS {
         let neighbors = ["a", "z"].into_iter().filter(|_| client.rng.chance(100));
         let names: Vec<&'static str> = neighbors.chain(["busy"]).collect();

@@ -10,11 +10,11 @@
 
 mod segment;
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use drey_core::log::{BLOCK_BYTES, LogConfig, SegmentId};
 use drey_core::recovery::lost_store::Positions;
-use drey_core::sorted::SortedMap;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::faults::{Fault, Faults};
@@ -42,10 +42,10 @@ pub struct Disk {
     rng: Rng,
     /// Whether it reports syncs as done without doing them.
     ignores_syncs: bool,
-    segments: SortedMap<SegmentId, Segment>,
-    in_flight: SortedMap<DiskOp, InFlight>,
+    segments: BTreeMap<SegmentId, Segment>,
+    in_flight: BTreeMap<DiskOp, InFlight>,
     /// Deleted segments that may reappear.
-    deleted: SortedMap<SegmentId, Segment>,
+    deleted: BTreeMap<SegmentId, Segment>,
     recycled: Vec<Segment>,
     ops: u64,
     synced_hash: u64,
@@ -60,9 +60,9 @@ impl Disk {
         Disk {
             rng,
             ignores_syncs,
-            segments: SortedMap::new(),
-            in_flight: SortedMap::new(),
-            deleted: SortedMap::new(),
+            segments: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
+            deleted: BTreeMap::new(),
             recycled: Vec::new(),
             ops: 0,
             synced_hash: 0,
@@ -74,7 +74,7 @@ impl Disk {
     /// Returns a copy of everything that is durable.
     pub fn copy(&self) -> Disk {
         let copied =
-            |(segment, file): (&SegmentId, &Segment)| (*segment, Segment { cached: SortedMap::new(), ..file.clone() });
+            |(segment, file): (&SegmentId, &Segment)| (*segment, Segment { cached: BTreeMap::new(), ..file.clone() });
         Disk {
             segments: self.segments.iter().map(copied).collect(),
             synced_hash: self.synced_hash,

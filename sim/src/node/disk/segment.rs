@@ -1,8 +1,8 @@
 //! The file of a log segment, with its durable bytes and those that are only in the page cache.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use drey_core::sorted::SortedMap;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::rng::Rng;
@@ -20,7 +20,7 @@ pub(super) struct Segment {
     /// The durable bytes, from the beginning of the file.
     pub(super) durable: Rc<Vec<u8>>,
     /// Sectors that are written but not synced.
-    pub(super) cached: SortedMap<usize, Sector>,
+    pub(super) cached: BTreeMap<usize, Sector>,
     /// The end of the bytes whose sync was reported. They must not be overwritten.
     pub(super) synced_end: u64,
     /// The end of the bytes that a later synced block attests.
@@ -75,7 +75,7 @@ impl Segment {
 }
 
 /// Makes all, some or none of the cached sectors durable. Returns their number.
-pub(super) fn lose_some(rng: &mut Rng, cached: SortedMap<usize, Sector>, file: &mut Segment) -> usize {
+pub(super) fn lose_some(rng: &mut Rng, cached: BTreeMap<usize, Sector>, file: &mut Segment) -> usize {
     let kept_per_mille = *rng.pick(&[0, 1000, 300, 900]);
     let before = cached.len();
     let mut lost = 0;

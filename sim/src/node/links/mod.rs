@@ -16,10 +16,10 @@ mod peer;
 mod refusals;
 mod ways;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use drey_core::sorted::SortedMap;
 use drey_core::system::Members;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::{FORMAT_OLDEST, FORMAT_WITH_MOVES};
@@ -99,7 +99,7 @@ pub struct Links {
     start: u64,
     /// The members, once the state of the system group has named them.
     members: Option<Arc<Members>>,
-    peers: SortedMap<NodeId, Peer>,
+    peers: BTreeMap<NodeId, Peer>,
     handshakes: HandshakeCache,
     /// The addresses of the other nodes when this process started, as the operator configured them.
     configured_addresses: Vec<String>,
@@ -147,7 +147,7 @@ impl Links {
             own,
             start,
             members: None,
-            peers: SortedMap::new(),
+            peers: BTreeMap::new(),
             handshakes: HandshakeCache::default(),
             configured_addresses,
             added: 0,
@@ -199,7 +199,7 @@ impl Links {
             hellos: Vec::new(),
             start: 0,
             notices: Vec::new(),
-            readers: SortedMap::new(),
+            readers: BTreeMap::new(),
             out: (0..shards).map(|_| Outbox::bounded(bytes_max)).collect(),
             last: vec![None; shards as usize],
             has_last_waited: false,

@@ -1,7 +1,8 @@
 //! The state of a link to one peer.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use drey_core::sorted::SortedMap;
 use drey_core::wire::address_rotation::AddressRotation;
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::handshake::Hello;
@@ -36,7 +37,7 @@ pub(super) struct Peer {
     pub(super) hellos: Vec<Vec<u8>>,
     /// The number of the peer's process, which its link numbers contain.
     pub(super) start: u64,
-    pub(super) readers: SortedMap<u32, frame::FrameReader>,
+    pub(super) readers: BTreeMap<u32, frame::FrameReader>,
     /// The notices that have arrived.
     pub(super) notices: Vec<Notice>,
     /// The send queues of this node's shards.

@@ -17,14 +17,13 @@ mod storage_threads;
 mod tasks;
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use drey_core::config::{Config, LiveSettings};
 use drey_core::log::SegmentId;
 use drey_core::placement::shard_of;
 use drey_core::scheduler::storage::StorageRequest;
-use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
 use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
@@ -108,7 +107,7 @@ pub struct Process {
     batches: read_batches::Batches,
     told: proposals::Told,
     /// Requests of clients that are not answered, with their deadlines.
-    unanswered: SortedMap<RequestId, u64>,
+    unanswered: BTreeMap<RequestId, u64>,
     /// Requests that all shards answer together.
     joining_shared_ms: u64,
     statuses: Vec<StatusRequest>,
@@ -135,7 +134,7 @@ pub struct Process {
     space: DiskSpace,
     outputs: Vec<Output>,
     /// The last hash of each group's state, and the store's number of batches at that time.
-    hashes: RefCell<SortedMap<GroupId, (u64, u64)>>,
+    hashes: RefCell<BTreeMap<GroupId, (u64, u64)>>,
     /// By group.
     pub(crate) backup: crate::backups::Memory,
 }
@@ -188,7 +187,7 @@ impl Process {
             pending: Pending::default(),
             tasks: tasks::Tasks::new(plan, host),
             told: proposals::Told::default(),
-            unanswered: SortedMap::new(),
+            unanswered: BTreeMap::new(),
             joining_shared_ms: 0,
             statuses: Vec::new(),
             submitted: 0,

@@ -1,8 +1,9 @@
 //! The effects that a process has started and that are not complete yet.
 
+use std::collections::BTreeMap;
+
 use drey_core::Ticket;
 use drey_core::log::SegmentId;
-use drey_core::sorted::SortedMap;
 
 use crate::node::disk::DiskOp;
 
@@ -26,7 +27,7 @@ pub enum Completion {
 /// The effects in progress, ordered by the time at which they complete.
 #[derive(Default)]
 pub struct Pending {
-    due: SortedMap<(u64, u64), Completion>,
+    due: BTreeMap<(u64, u64), Completion>,
     count: u64,
 }
 

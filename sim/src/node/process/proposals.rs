@@ -1,9 +1,9 @@
 //! Follows what the shards of a process are told about the members, for the
 //! [rules of membership changes](crate::checkers::membership).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::Members;
 use drey_core::{GroupId, Input, LogIndex, NodeId, Term};
 
@@ -22,15 +22,15 @@ const RESTART_MS_MAX: u64 = 55_000;
 #[derive(Default)]
 pub(super) struct Told {
     members: Option<Arc<Members>>,
-    linked: SortedSet<NodeId>,
+    linked: BTreeSet<NodeId>,
     /// When one of the two has last changed.
     changed_ms: u64,
     /// For each leaving member with a link: how long the process has run since that is so.
-    leaving_for_ms: SortedMap<NodeId, u64>,
+    leaving_for_ms: BTreeMap<NodeId, u64>,
     /// When each leaving member has last been known to run.
-    seen_ms: SortedMap<NodeId, u64>,
+    seen_ms: BTreeMap<NodeId, u64>,
     /// The last proposal of each group.
-    proposed: SortedMap<GroupId, (Term, LogIndex)>,
+    proposed: BTreeMap<GroupId, (Term, LogIndex)>,
 }
 
 impl Told {

@@ -1,11 +1,11 @@
 //! Lets the shard of a client's connection answer its small reads and its queries, as a real node does.
 
+use std::collections::BTreeMap;
 use std::mem;
 
 use drey_core::executor::Task;
 use drey_core::operation::{Operation, ReadMode, ReadOp, Reply, Request};
 use drey_core::placement::{group_of, shard_of};
-use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::read_batches::{ReadBatches, Verdict};
 use drey_core::{Error, GroupId, RequestId};
 
@@ -23,7 +23,7 @@ pub(super) struct Batches {
     rng: Rng,
     /// By the shard of the connections.
     of_shards: Vec<ReadBatches<RequestId>>,
-    batches: SortedMap<RequestId, Batch>,
+    batches: BTreeMap<RequestId, Batch>,
     /// The batches that have not asked yet.
     open: Vec<RequestId>,
     /// The answers on their way between two shards, with the times of their arrival.
@@ -48,7 +48,7 @@ pub(super) enum Call {
 impl Batches {
     pub(super) fn new(rng: Rng, shards: usize) -> Batches {
         let of_shards = (0..shards).map(|_| ReadBatches::default()).collect();
-        Batches { rng, of_shards, batches: SortedMap::new(), open: Vec::new(), answers: Vec::new() }
+        Batches { rng, of_shards, batches: BTreeMap::new(), open: Vec::new(), answers: Vec::new() }
     }
 
     pub(super) fn is_idle(&self) -> bool {

@@ -1,13 +1,13 @@
 //! Runs the reads of a shard as a real node does: beside its storage jobs, out of order, and on
 //! views that are older than the state of the store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::copies::{ChunkStart, CopyWarning, SpoolJob};
 use drey_core::executor::Round;
 use drey_core::scheduler::storage::StorageRequest;
-use drey_core::sorted::SortedMap;
 use drey_core::storage_jobs::{
     BackgroundRead, Preparation, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead,
 };
@@ -29,9 +29,9 @@ pub(super) struct Reads {
     /// The published view. There is none before the first read.
     view: Option<Arc<StateView>>,
     /// The applied indexes that the shard was told.
-    applied: SortedMap<GroupId, LogIndex>,
+    applied: BTreeMap<GroupId, LogIndex>,
     /// The work of the pool, by the time at which it ends.
-    pool: SortedMap<(u64, u64), PoolWork>,
+    pool: BTreeMap<(u64, u64), PoolWork>,
     count: u64,
 }
 
@@ -133,7 +133,7 @@ impl Effects for KeepingReads<'_, '_> {
 
 impl Reads {
     pub(super) fn new(reader: Reader) -> Reads {
-        Reads { reader, view: None, applied: SortedMap::new(), pool: SortedMap::new(), count: 0 }
+        Reads { reader, view: None, applied: BTreeMap::new(), pool: BTreeMap::new(), count: 0 }
     }
 
     /// Returns the published view, as another shard finds it.

@@ -1,8 +1,9 @@
 //! The spool of a shard. Its jobs end out of order, and sometimes fail. It goes with the process.
 
+use std::collections::BTreeMap;
+
 use drey_core::Ticket;
 use drey_core::copies::{SpoolBlock, SpoolDone, SpoolJob};
-use drey_core::sorted::SortedMap;
 
 use super::Process;
 use super::effects::job_ms;
@@ -15,9 +16,9 @@ const FAILS_PER_MILLE: u32 = 10;
 
 #[derive(Default)]
 pub(super) struct Spool {
-    blocks: SortedMap<Ticket, Vec<u8>>,
+    blocks: BTreeMap<Ticket, Vec<u8>>,
     /// The jobs, by the time at which they end.
-    jobs: SortedMap<(u64, u64), SpoolJob>,
+    jobs: BTreeMap<(u64, u64), SpoolJob>,
     count: u64,
 }
 

@@ -3,7 +3,6 @@
 use drey_core::operation::{Operation, Reply, Request, ShardStatus};
 use drey_core::readiness::NodeReadiness;
 use drey_core::replica::readiness::ReplicaReadiness;
-use drey_core::sorted::IndirectSort;
 use drey_core::{Error, RequestId};
 
 use super::{Process, SUBMIT_TIMEOUT_MS, SUBMITTED};
@@ -90,7 +89,7 @@ impl Process {
         }
         if asked.parts.is_empty() {
             let StatusRequest { id, mut status, .. } = self.statuses.remove(at);
-            status.groups.indirect_sort_by_key(|group| group.group);
+            status.groups.sort_by_key(|group| group.group);
             self.answer(id, Ok(Reply::Status(status)), shared);
         }
     }

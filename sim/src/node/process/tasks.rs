@@ -1,6 +1,7 @@
 //! Runs the tasks of a process, as the Redis interface of a real node does. A task adds a number to
 //! a counter, and replies with the sum, unless it is one of [`programs`].
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use bytes::{Buf, Bytes};
@@ -10,7 +11,6 @@ use drey_core::limits::REPLY_BYTES_MAX;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::ReadOp;
 use drey_core::operation::{BatchOp, Command, Operation, Owner, ReadMode, Reply, Request, Write, WriteId};
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::{Error, GroupId, RequestId, Term};
 
 use super::Process;
@@ -45,22 +45,22 @@ pub(super) struct Tasks {
     /// The results of rounds, with their times and their shards.
     finished: Vec<(u64, usize, FinishedRound)>,
     /// The requests that must not end with an unknown outcome.
-    repeated: SortedMap<RequestId, GroupId>,
+    repeated: BTreeMap<RequestId, GroupId>,
     /// The different sums that each task has found at this leader.
-    found: SortedMap<u64, Vec<u64>>,
+    found: BTreeMap<u64, Vec<u64>>,
     /// That of the running round, if it is at a leader.
     term: Option<Term>,
     starved: Option<u64>,
     /// The lists of latest tasks with which the running round began, by counter.
-    committed_lists: SortedMap<Key, Bytes>,
-    waiting_writes: SortedMap<RequestId, WaitingWrite>,
+    committed_lists: BTreeMap<Key, Bytes>,
+    waiting_writes: BTreeMap<RequestId, WaitingWrite>,
     /// By the terms of their executors.
-    blocked: SortedMap<Option<Term>, Blocked>,
+    blocked: BTreeMap<Option<Term>, Blocked>,
     collections: collections::tasks::Interpreter,
     witnesses: witnesses::Interpreter,
     pub(super) returned_pops: returned_pops::Interpreter,
     /// The requests for tasks and repeated writes that have no answer yet.
-    calls: SortedSet<RequestId>,
+    calls: BTreeSet<RequestId>,
 }
 
 /// A plain increment that has arrived at its leader.
@@ -69,7 +69,7 @@ struct WaitingWrite {
     group: GroupId,
     term: Term,
     /// The lists of latest tasks that its counter has had since then.
-    lists: SortedSet<Bytes>,
+    lists: BTreeSet<Bytes>,
 }
 
 impl Tasks {
@@ -89,11 +89,11 @@ impl Tasks {
             starved,
             committed_lists,
             waiting_writes,
-            blocked: SortedMap::new(),
+            blocked: BTreeMap::new(),
             collections: collections::tasks::Interpreter::new(plan.seed),
             witnesses: witnesses::Interpreter::new(plan.seed),
             returned_pops: returned_pops::Interpreter::default(),
-            calls: SortedSet::new(),
+            calls: BTreeSet::new(),
         }
     }
 
@@ -211,7 +211,7 @@ impl Process {
             && running.shard.led_groups().any(|led| led == group)
             && let Some(status) = running.shard.group_status(group)
         {
-            waiting = Some((id, WaitingWrite { key: key.clone(), group, term: status.term, lists: SortedSet::new() }));
+            waiting = Some((id, WaitingWrite { key: key.clone(), group, term: status.term, lists: BTreeSet::new() }));
         }
         let mut request = request;
         // The watchers of a real node use a bounded read. No reply is too large for these.

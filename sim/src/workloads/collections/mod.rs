@@ -12,12 +12,13 @@ mod reads;
 pub(crate) mod returned_pops;
 pub(crate) mod tasks;
 
+use std::collections::BTreeMap;
+
 use drey_core::Error;
 use drey_core::collection::Part;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
-use drey_core::sorted::SortedMap;
 
 use super::pages::{Paged, Pages};
 use super::programs::{Program, Verb, difference, key, within_plan};
@@ -150,7 +151,7 @@ fn parts_of(entries: &[Entry]) -> Result<Vec<Vec<Part>>, Violation> {
 /// Compares the collections of a whole bucket with their models. Returns their parts.
 fn check_export(entries: &[Entry]) -> Result<Vec<Vec<Part>>, Violation> {
     let models = entries.iter().filter(|entry| entry.key.starts_with(b"model-of-"));
-    let mut models: SortedMap<_, _> = models.map(|entry| (entry.key.clone(), Model::decode(&entry.value))).collect();
+    let mut models: BTreeMap<_, _> = models.map(|entry| (entry.key.clone(), Model::decode(&entry.value))).collect();
     let collections = parts_of(entries)?;
     for parts in &collections {
         let elements: Vec<_> = parts.iter().flat_map(|part| part.elements.iter().cloned()).collect();

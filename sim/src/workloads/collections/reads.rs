@@ -6,7 +6,6 @@ use bytes::Bytes;
 use drey_core::collection::lean_reads::LeanReads;
 use drey_core::collection::stream::Id;
 use drey_core::collection::{Cell, Kind};
-use drey_core::sorted::IndirectSort;
 
 use super::pair::{NAMES, OFFSETS, Pair, id, same};
 use crate::checkers::collections::{Item, PARTIES, SCORES, party, string};
@@ -108,7 +107,7 @@ impl Pair {
     /// Reads two pages of a scan by name.
     fn ask_scan(&self, first: u32, rng: &mut Rng) -> Result<(), Stop> {
         let mut names: Vec<u32> = self.model.items.iter().map(|item| item[0]).filter(|name| *name >= first).collect();
-        names.indirect_sort();
+        names.sort();
         let (mut from, mut rest) = (Some(string(first)), &names[..]);
         for _ in 0..2 {
             let Some(start) = from else { break };

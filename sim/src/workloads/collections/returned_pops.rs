@@ -2,12 +2,13 @@
 //! no client. An element goes back unless its list was deleted in between. Each deletion also increments a counter,
 //! which tells the tasks what has really happened. Tasks delete the list too, and roll some of those deletions back.
 
+use std::collections::BTreeSet;
+
 use bytes::{Buf, Bytes};
 use drey_core::collection::Kind;
 use drey_core::executor::{Overlay, TaskPosition, TaskView};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{BatchOp, Condition, Reply, Write};
-use drey_core::sorted::SortedSet;
 use drey_core::{LogIndex, Version};
 
 use super::write_to;
@@ -36,7 +37,7 @@ fn bucket() -> BucketName {
 #[derive(Default)]
 pub(crate) struct Interpreter {
     /// The pops since which this process has applied each entry itself. Only then does it know all deletions.
-    own_pops: SortedSet<Bytes>,
+    own_pops: BTreeSet<Bytes>,
 }
 
 impl Interpreter {

@@ -7,11 +7,12 @@
 
 pub mod object;
 
+use std::collections::BTreeMap;
+
 use drey_core::GroupId;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Operation, Reply};
 use drey_core::placement::group_of;
-use drey_core::sorted::SortedMap;
 
 use crate::checkers::history::{Call, Found, Guard, ObjectId, Outcome, Slot, Step, ValueId};
 use crate::plan::{Plan, WorkloadPlan};
@@ -48,9 +49,9 @@ pub struct Keyspace {
     pub objects: Vec<Object>,
     values: ValueId,
     /// The last value that was read from each key, for conditions that may hold.
-    seen: SortedMap<(ObjectId, Slot), Found>,
+    seen: BTreeMap<(ObjectId, Slot), Found>,
     /// The version that created each object's bucket, as far as it is known.
-    seen_buckets: SortedMap<ObjectId, u64>,
+    seen_buckets: BTreeMap<ObjectId, u64>,
 }
 
 impl Keyspace {
@@ -69,8 +70,8 @@ impl Keyspace {
             buckets,
             objects: Vec::new(),
             values: 0,
-            seen: SortedMap::new(),
-            seen_buckets: SortedMap::new(),
+            seen: BTreeMap::new(),
+            seen_buckets: BTreeMap::new(),
         }
     }
 

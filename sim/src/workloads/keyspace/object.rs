@@ -285,6 +285,9 @@ fn refusal(call: &Call, error: &Error) -> Result<Outcome, String> {
         | Error::Overloaded(_)
         | Error::QuotaExceeded(_)
         | Error::Refused(_)
+        | Error::FutureVersion(_)
+        | Error::NoHistory(_)
+        | Error::Importing(_)
         | Error::BucketNotFound(_) => Ok(Outcome::Refused),
         Error::OutcomeUnknown | Error::DeadlineExceeded => Ok(Outcome::Unknown),
         other => Err(format!("{call:?} was answered with {other:?}")),

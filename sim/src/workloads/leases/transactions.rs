@@ -5,7 +5,6 @@ use drey_core::Version;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::keyspace::{Query, SortField};
 use drey_core::operation::{BatchOp, Comparison, Condition, Operand, RangeRead, Relation, Transaction, TransactionOp};
-use drey_core::sorted::IndirectSort;
 
 use super::Leases;
 use crate::workloads::programs::key;
@@ -39,7 +38,7 @@ impl Leases {
 
     pub(super) fn range(&mut self, of_one_key: u32) -> KeyRange {
         let mut bounds = [(); 2].map(|()| self.key().as_bytes().clone());
-        bounds.indirect_sort();
+        bounds.sort();
         let [low, high] = bounds;
         match self.rng.chance(of_one_key) || low == high {
             true => KeyRange::of_key(high),

@@ -62,7 +62,10 @@ impl Expected {
             });
             assert!(found == Ok(Reply::EntriesAt { version: Version(version), entries }));
         }
-        assert!(replica.changes(first).unwrap().iter().eq(self.changes.iter().filter(|it| it.version.0 >= first)));
+        // A history does not store which parts of a key a put has written.
+        let as_stored = |change: &Change| Change { written: None, ..change.clone() };
+        let expected = self.changes.iter().filter(|it| it.version.0 >= first);
+        assert!(replica.changes(first).unwrap().iter().map(as_stored).eq(expected.map(as_stored)));
         assert_eq!(replica.value_at(Version(first - 1), "a"), "compacted");
         KEYS.iter().for_each(|key| self.check_versions(replica, key, first));
     }

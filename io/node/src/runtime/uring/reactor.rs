@@ -5,14 +5,13 @@
 #![allow(unsafe_code)]
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::os::fd::RawFd;
 use std::sync::atomic::AtomicU64;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
-use drey_core::sorted::SortedMap;
 use io_uring::types::{Fd, Timespec};
 use io_uring::{EnterFlags, IoUring, opcode, squeue};
 use slab::Slab;
@@ -50,7 +49,7 @@ struct Reactor {
     ring: IoUring,
     unsubmitted: VecDeque<squeue::Entry>,
     sockets: Slab<Socket>,
-    timers: SortedMap<TimerKey, Waker>,
+    timers: BTreeMap<TimerKey, Waker>,
     /// The times of the timeouts in the ring, the earliest last. None is cancelled: a needless wake
     /// costs less.
     timeouts: Vec<Instant>,

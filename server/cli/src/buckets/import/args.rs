@@ -57,7 +57,7 @@ pub struct ImportArgs {
 
 /// The bucket and the source of an import or a comparison.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct SourceArgs {
+pub struct SourceArgs {
     /// The bucket [default: default; etcd for etcd:// and a snapshot; consul for consul://; for Redis, that of each database]
     pub(super) bucket: Option<String>,
     /// File to read, or directory of etcd; - means stdin, redis://HOST a running Redis or Valkey, etcd://HOST an etcd, and consul://HOST a Consul

@@ -43,7 +43,6 @@ pub(crate) use compare::CompareCommand;
 use losses::Losses;
 use redis::RedisUrl;
 pub(crate) use redis::SENTINEL_PASSWORD_VARIABLE;
-pub(super) use redis::follow::marks::MARK;
 use visibility::Placement;
 pub(crate) use writer::Writer;
 

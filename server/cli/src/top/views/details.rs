@@ -2,7 +2,6 @@
 
 use drey_client::proto::tail_item::Item;
 use drey_client::proto::{Limit, ServedCall};
-use drey_core::sorted::IndirectSort;
 use drey_service::text::duration::format as format_duration;
 use drey_service::text::numbers::{format_bytes, format_count};
 use ratatui_core::style::Style;
@@ -143,7 +142,7 @@ fn group(cluster: &Cluster, id: u32) -> Vec<Line<'static>> {
     };
     lines.push(Line::styled("What the members have on disk", TITLE));
     let mut lags: Vec<(u64, u64)> = groups::lags(at_leader).collect();
-    lags.indirect_sort();
+    lags.sort();
     lines.extend(lags.into_iter().map(|(member, lag)| {
         let words = if lag == 0 { "everything".to_owned() } else { format!("all but {} entries", format_count(lag)) };
         fact(&cluster.name_of(member), words)

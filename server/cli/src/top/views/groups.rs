@@ -1,7 +1,6 @@
 //! The table of Raft groups, with their leaders and the members that lag behind.
 
 use drey_client::proto::GroupStatus;
-use drey_core::sorted::IndirectSort;
 use drey_service::text::numbers::format_count;
 
 use crate::live::cluster::Cluster;
@@ -48,7 +47,7 @@ pub(super) fn table(cluster: &Cluster) -> Table {
 fn behind(cluster: &Cluster, at_leader: Option<&GroupStatus>) -> Cell {
     let Some(group) = at_leader else { return Cell::text("unknown").style(QUIET) };
     let mut lagging: Vec<(u64, u64)> = lags(group).filter(|(_, lag)| *lag > LAG_NORMAL_MAX).collect();
-    lagging.indirect_sort_by_key(|(_, lag)| std::cmp::Reverse(*lag));
+    lagging.sort_by_key(|(_, lag)| std::cmp::Reverse(*lag));
     let lag = lagging.first().map_or(0, |(_, lag)| *lag);
     if lagging.is_empty() {
         return Cell::number("nobody", 0.0).style(QUIET);

@@ -1,12 +1,11 @@
 //! Unions, intersections and differences of sets and sorted sets. A member of a set has the score 1.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
 use drey_core::collection::lean_reads::{LeanReads, scored, steps_for};
 use drey_core::executor::TaskView;
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_service::Overlay;
 use drey_service::collections::{Cell, Failure, Kind, Scored, check_count};
 
@@ -75,7 +74,7 @@ impl Formula {
 
     /// Drops the operands that repeat an earlier one. That changes only the scores of the result.
     fn without_repetitions(mut self) -> Formula {
-        let (mut keys, others) = (SortedSet::new(), self.operands.split_off(self.operation.fixed_operands()));
+        let (mut keys, others) = (BTreeSet::new(), self.operands.split_off(self.operation.fixed_operands()));
         self.operands.extend(others.into_iter().filter(|operand| keys.insert(operand.set.key.clone())));
         self
     }
@@ -117,7 +116,7 @@ impl Formula {
     fn filter_first(&self, view: &Overlay, mut keep: impl FnMut(Scored) -> ControlFlow<()>) -> Result<(), Failure> {
         let first = &self.operands[0];
         // A set that is named several times is searched once.
-        let mut places = SortedMap::new();
+        let mut places = BTreeMap::new();
         let mut distinct = Vec::new();
         let mut weights = Vec::new();
         for other in self.operands[1..].iter().filter(|other| !other.set.is_empty()) {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::executor::Task;
 use drey_node::runtime;
-use drey_service::{AnyBackend, Backend};
+use drey_service::Backend;
 use futures_lite::future::{self, BoxedLocal};
 
 use super::requeue::Ticket;
@@ -17,17 +17,13 @@ const ANSWER_WITHIN_MS: u64 = 500;
 
 /// A task at a shard. If this is dropped before the answer, the elements that the task pops go back.
 struct InFlight<'a> {
-    backend: &'a AnyBackend,
+    backend: &'a Backend,
     task: Task,
     answer: Option<BoxedLocal<Result<Bytes, Error>>>,
 }
 
 /// Like [`Backend::execute`], for a task with pops.
-pub(in crate::connection) async fn execute(
-    backend: &AnyBackend,
-    mut task: Task,
-    timeout_ms: u64,
-) -> Result<Bytes, Error> {
+pub(in crate::connection) async fn execute(backend: &Backend, mut task: Task, timeout_ms: u64) -> Result<Bytes, Error> {
     task.settle_ms = RECOVERY_MS_MAX;
     let mut in_flight = InFlight { backend, task: task.clone(), answer: None };
     let backend = backend.clone();
@@ -44,13 +40,16 @@ pub(in crate::connection) async fn execute(
 impl Drop for InFlight<'_> {
     fn drop(&mut self) {
         let Some(answer) = self.answer.take() else { return };
-        let Some(ticket) = Ticket::new(self.backend, &self.task) else { return };
+        let ticket = Ticket::new(self.backend, &self.task);
         let task = self.task.clone();
         // The shard limits the number and the size of its unanswered tasks.
         runtime::spawn(async move {
             match answer.await.as_ref().map_err(Error::plain) {
                 Ok(report) => ticket.put_back(inverse::of_task(&Popped::of(task, report.clone()), 0)),
-                Err(error @ (Error::OutcomeUnknown | Error::DeadlineExceeded | Error::DataLoss(_))) => {
+                Err(
+                    error
+                    @ (Error::OutcomeUnknown | Error::DeadlineExceeded | Error::DataLoss(_) | Error::ReplyLost(_)),
+                ) => {
                     tracing::warn!(bucket = %task.bucket, %error, "the elements of an undelivered pop may be lost");
                 }
                 Err(_) => {}

@@ -17,7 +17,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use drey_core::executor::Task;
 use drey_service::budgets::{Held, Resource};
-use drey_service::{AnyBackend, Call};
+use drey_service::{Backend, Call};
 
 pub(super) use in_flight::execute;
 use requeue::Ticket;
@@ -31,7 +31,7 @@ const RECOVERY_MS_MAX: u64 = drey_core::limits::SESSION_IDLE_MS_MIN;
 ///
 /// Its offsets count the bytes of the connection's output.
 pub(crate) struct UnsentPops {
-    backend: AnyBackend,
+    backend: Backend,
     tasks: RefCell<VecDeque<Answered>>,
     /// The offset of the next reply.
     end: Cell<u64>,
@@ -64,7 +64,7 @@ struct Answered {
 }
 
 impl UnsentPops {
-    pub(super) fn new(backend: AnyBackend) -> UnsentPops {
+    pub(super) fn new(backend: Backend) -> UnsentPops {
         UnsentPops { backend, tasks: RefCell::default(), end: Cell::new(0), sent: Cell::new(0) }
     }
 
@@ -105,9 +105,8 @@ impl UnsentPops {
 impl Drop for UnsentPops {
     fn drop(&mut self) {
         for Answered { popped, start, .. } in self.tasks.take() {
-            if let Some(ticket) = Ticket::new(&self.backend, &popped.task) {
-                ticket.put_back(inverse::of_task(&popped, self.sent.get().saturating_sub(start)));
-            }
+            let ticket = Ticket::new(&self.backend, &popped.task);
+            ticket.put_back(inverse::of_task(&popped, self.sent.get().saturating_sub(start)));
         }
     }
 }

@@ -3,6 +3,7 @@
 //! A list gets its former order only if the latest pop is undone first. A stall ends many connections at
 //! once, on all threads. So a node gathers their commands in one backlog for each bucket.
 
+use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -10,11 +11,10 @@ use bytes::Bytes;
 use drey_core::executor::Task;
 use drey_core::name::BucketName;
 use drey_core::operation::Owner;
-use drey_core::sorted::SortedMap;
 use drey_core::{Error, NodeId};
 use drey_node::runtime;
 use drey_service::programs::{Line, Program, Report};
-use drey_service::{AnyBackend, Backend, TIMEOUT_DEFAULT_MS};
+use drey_service::{Backend, TIMEOUT_DEFAULT_MS};
 use prost::Message;
 
 use super::RECOVERY_MS_MAX;
@@ -28,7 +28,7 @@ const BACKLOG_BYTES_MAX: usize = 64 << 20;
 /// A program takes no further command once it has this size.
 const PROGRAM_BYTES_MAX: usize = 128 << 10;
 
-static BACKLOGS: Mutex<SortedMap<Destination, Backlog>> = Mutex::new(SortedMap::new());
+static BACKLOGS: Mutex<BTreeMap<Destination, Backlog>> = Mutex::new(BTreeMap::new());
 
 /// A process can have several nodes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,19 +51,19 @@ struct Backlog {
 
 /// Announces that commands may be added to a backlog, which waits for them.
 pub(super) struct Ticket {
-    backend: AnyBackend,
+    backend: Backend,
     destination: Destination,
     owner: Owner,
 }
 
 impl Ticket {
     /// Returns `None` for a backend without a node.
-    pub(super) fn new(backend: &AnyBackend, task: &Task) -> Option<Ticket> {
-        let node = backend.node().ok()?;
+    pub(super) fn new(backend: &Backend, task: &Task) -> Ticket {
+        let node = backend.node();
         let destination =
             Destination { cluster: node.cluster_number(), node: node.node_id(), bucket: task.bucket.clone() };
         backlogs().entry(destination.clone()).or_default().tickets += 1;
-        Some(Ticket { backend: backend.clone(), destination, owner: task.owner })
+        Ticket { backend: backend.clone(), destination, owner: task.owner }
     }
 
     /// Lets these commands run soon, the last one first.
@@ -177,6 +177,6 @@ fn memory_of(line: &Line) -> usize {
     size_of::<Line>() + line.encoded_len() + line.arguments.len() * size_of::<Bytes>()
 }
 
-fn backlogs() -> MutexGuard<'static, SortedMap<Destination, Backlog>> {
+fn backlogs() -> MutexGuard<'static, BTreeMap<Destination, Backlog>> {
     BACKLOGS.lock().unwrap_or_else(PoisonError::into_inner)
 }

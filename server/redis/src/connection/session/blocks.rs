@@ -8,7 +8,7 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::operation::ReadMode;
 use drey_node::calls::states;
-use drey_service::{Backend, Call};
+use drey_service::Call;
 
 use super::{Replies, Session};
 use crate::access;
@@ -71,7 +71,7 @@ impl Session {
 
     /// Asks this node's replica whether the bucket has a history. If the replica lags, the executor refuses the blocks.
     async fn has_history(&self, call: &Call) -> Result<bool, Error> {
-        let state = states::of_bucket(call.backend().node()?, ReadMode::Local, &self.bucket).await?;
+        let state = states::of_bucket(call.backend().node(), ReadMode::Local, &self.bucket).await?;
         Ok(state.is_some_and(|state| state.history.is_some()))
     }
 
@@ -107,6 +107,10 @@ pub(super) fn begins_block(request: &[Bytes]) -> bool {
 fn concerns_content(error: &Error) -> bool {
     matches!(
         error.plain(),
-        Error::InvalidArgument(_) | Error::Refused(_) | Error::QuotaExceeded(_) | Error::PermissionDenied(_)
+        Error::InvalidArgument(_)
+            | Error::Refused(_)
+            | Error::Importing(_)
+            | Error::QuotaExceeded(_)
+            | Error::PermissionDenied(_)
     )
 }

@@ -8,8 +8,8 @@ use drey_core::name::{BucketName, Key};
 use drey_core::operation::ReadMode;
 use drey_core::system::Permission;
 use drey_node::runtime;
+use drey_service::Call;
 use drey_service::keys::kv;
-use drey_service::{Backend, Call};
 
 use super::login::authenticate;
 use crate::commands::describe::describe;
@@ -128,9 +128,7 @@ impl Session {
                     call.require(Permission::Write, &bucket, "flushall")?;
                 }
                 let buckets: Vec<_> = numbered.clone().chain([self.bucket.clone()]).collect();
-                if let Ok(node) = call.backend().node() {
-                    drey_node::calls::states::require_replaceable(node, &buckets).await?;
-                }
+                drey_node::calls::states::require_replaceable(call.backend().node(), &buckets).await?;
                 for bucket in numbered {
                     keyspace::flush(call, &bucket).await?;
                 }

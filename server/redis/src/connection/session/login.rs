@@ -8,8 +8,8 @@ use std::sync::atomic::Ordering::Relaxed;
 use bytes::Bytes;
 use drey_core::Error;
 use drey_core::name::BucketName;
+use drey_service::Call;
 use drey_service::programs::Denial;
-use drey_service::{Backend, Call};
 
 use super::Session;
 use crate::access;
@@ -138,8 +138,7 @@ impl Session {
 
     /// Keeps the connection open if there is room. Otherwise, it ends like any other without a login.
     fn keep_as_guest(&mut self, call: &Call) {
-        let max = call.backend().node().map_or(0, drey_node::node::instruments::client_connections_max)
-            / CONNECTIONS_PER_GUEST;
+        let max = drey_node::node::instruments::client_connections_max(call.backend().node()) / CONNECTIONS_PER_GUEST;
         if self.guest.is_some() {
             return;
         }

@@ -1,10 +1,10 @@
 //! The watch of a bucket for all subscriptions of a connection, and the messages for each of them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::{Error, Version};
 use drey_service::Call;
 use drey_service::pattern::CompiledPattern;
@@ -18,7 +18,7 @@ use crate::value::Value;
 /// The watch of a bucket, for one or several subscriptions.
 pub(super) struct BucketWatch {
     /// In the order in which they get messages.
-    pub interests: SortedMap<Subscription, Interest>,
+    pub interests: BTreeMap<Subscription, Interest>,
     pub listener: Listener,
 }
 
@@ -44,12 +44,12 @@ impl Interest {
 impl BucketWatch {
     /// Watches a bucket, without subscriptions yet.
     pub(super) fn new(call: &Call, bucket: BucketName, start: Start) -> Result<BucketWatch, Error> {
-        Ok(BucketWatch { interests: SortedMap::new(), listener: Listener::new(call, bucket, start)? })
+        Ok(BucketWatch { interests: BTreeMap::new(), listener: Listener::new(call, bucket, start)? })
     }
 
     /// Asks the feed for what the subscriptions need now.
     pub(super) fn adapt(&mut self) {
-        let needed: SortedSet<&Topic> = self.interests.values().map(|interest| &interest.source.topic).collect();
+        let needed: BTreeSet<&Topic> = self.interests.values().map(|interest| &interest.source.topic).collect();
         self.listener.retain(|topic| needed.contains(topic));
         // Each subscription has its own start.
         needed.into_iter().for_each(|topic| self.listener.add(topic.clone(), Version(0)));

@@ -14,6 +14,7 @@ mod messages;
 mod notifications;
 pub(crate) mod publish;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::mem::discriminant;
 use std::sync::Arc;
@@ -23,12 +24,11 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::limits::{BUCKET_NAME_BYTES_MAX, KEY_BYTES_MAX};
 use drey_core::name::BucketName;
-use drey_core::sorted::{SortedMap, SortedSet};
 use drey_core::system::Permission;
 use drey_node::runtime;
 use drey_service::budgets::Resource;
 use drey_service::pattern::Pattern;
-use drey_service::{Backend, Call, TimeSlice};
+use drey_service::{Call, TimeSlice};
 use futures_lite::future;
 
 use crate::access::channels::may_subscribe;
@@ -82,7 +82,7 @@ pub(crate) fn reply_to_subscriber(Invocation { command, arguments }: Invocation)
 
 /// The subscriptions of a connection.
 pub(crate) struct Subscriptions {
-    names: SortedSet<Subscription>,
+    names: BTreeSet<Subscription>,
     subscriber: Subscriber,
     notifications: Notifications,
     /// The bucket whose grants allow the subscriptions.
@@ -94,7 +94,7 @@ pub(crate) struct Subscriptions {
 impl Subscriptions {
     pub(crate) fn new(hub: Hub) -> Box<Subscriptions> {
         Box::new(Subscriptions {
-            names: SortedSet::new(),
+            names: BTreeSet::new(),
             subscriber: Subscriber::new(hub),
             notifications: Notifications::default(),
             bucket: None,
@@ -178,7 +178,7 @@ impl Subscriptions {
     }
 
     fn check_room(&self, names: &[Subscription]) -> Result<(), Refusal> {
-        let new: SortedSet<_> = names.iter().filter(|name| !self.names.contains(name)).collect();
+        let new: BTreeSet<_> = names.iter().filter(|name| !self.names.contains(name)).collect();
         let bytes = self.names.iter().chain(new.iter().copied()).map(|name| name.name().len()).sum::<usize>();
         if self.names.len() + new.len() > SUBSCRIPTIONS_MAX || bytes > NAME_BYTES_MAX {
             return Err(Refusal::error(format_args!(
@@ -191,9 +191,9 @@ impl Subscriptions {
 
     /// Adds subscriptions to the watches. Fails and changes nothing if one is not possible.
     async fn subscribe(&mut self, call: &Call, bucket: &BucketName, names: &[Subscription]) -> Result<(), Refusal> {
-        let new: SortedSet<_> = names.iter().filter(|name| !self.subscriber.has(name)).collect();
+        let new: BTreeSet<_> = names.iter().filter(|name| !self.subscriber.has(name)).collect();
         let first = crate::databases::first_of(call);
-        let mut starts = SortedMap::new();
+        let mut starts = BTreeMap::new();
         let mut interests = Vec::with_capacity(new.len());
         let mut slice = TimeSlice::begin();
         let mut entries = Vec::with_capacity(new.len());
@@ -237,7 +237,7 @@ impl Subscriptions {
             entries.push((subscription.clone(), entry));
         }
         let watched = self.notifications.watches.iter().map(|watch| &watch.listener.bucket);
-        let buckets: SortedSet<_> = watched.chain(interests.iter().map(|(_, interest)| interest.bucket())).collect();
+        let buckets: BTreeSet<_> = watched.chain(interests.iter().map(|(_, interest)| interest.bucket())).collect();
         let limit = &call.client().limits().client_watches;
         if buckets.len() as u64 > limit.max() {
             limit.refuse();

@@ -2,7 +2,6 @@
 //! in order to ask again. They also take writes, so no command is ever redirected.
 
 use bytes::Bytes;
-use drey_core::sorted::IndirectSort;
 use drey_service::Call;
 
 use crate::failover::{self, Mode, host_and_port};
@@ -84,7 +83,7 @@ impl Shard {
         });
         let mut nodes: Vec<Node> = nodes.collect();
         let Some((_, replicas)) = nodes.split_first_mut() else { return Err(DISABLED) };
-        replicas.indirect_sort_by(|one, other| one.id.cmp(&other.id));
+        replicas.sort_by(|one, other| one.id.cmp(&other.id));
         Ok(Shard { nodes, epoch: topology.epoch })
     }
 

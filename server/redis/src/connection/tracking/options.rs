@@ -1,7 +1,6 @@
 //! The options of `CLIENT TRACKING`.
 
 use bytes::Bytes;
-use drey_core::sorted::IndirectSort;
 
 use crate::commands::{integer, is};
 use crate::refusal::{Refusal, repeat};
@@ -77,7 +76,7 @@ impl Options {
             self.prefixes.push(Bytes::new());
         }
         self.prefixes.extend(present.into_iter().flat_map(|present| present.prefixes.clone()));
-        self.prefixes.indirect_sort();
+        self.prefixes.sort();
         self.prefixes.dedup();
         if self.prefixes.len() > PREFIXES_MAX || self.prefixes.iter().map(Bytes::len).sum::<usize>() > PREFIX_BYTES_MAX
         {

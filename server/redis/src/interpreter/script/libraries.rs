@@ -3,9 +3,10 @@
 //! Each call runs the whole library again, and then its function. So no call leaves anything for the next one,
 //! and it does not matter which node and thread run it.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use drey_core::executor::TaskView;
-use drey_core::sorted::{IndirectSort, SortedSet};
 use drey_core::system::Permission;
 use drey_service::Overlay;
 use prost::Message;
@@ -63,14 +64,14 @@ impl Libraries {
 
     /// Adds libraries. With `replaces`, they take the place of those with the same names.
     pub(crate) fn add(&mut self, new: &[Library], replaces: bool) -> Result<(), Refusal> {
-        let names: SortedSet<&Bytes> = new.iter().map(|library| &library.name).collect();
+        let names: BTreeSet<&Bytes> = new.iter().map(|library| &library.name).collect();
         self.all.retain(|library| !replaces || !names.contains(&library.name));
         self.all.extend_from_slice(new);
-        self.all.indirect_sort_by(|one, other| one.name.cmp(&other.name));
+        self.all.sort_by(|one, other| one.name.cmp(&other.name));
         if let Some(pair) = self.all.windows(2).find(|pair| pair[0].name == pair[1].name) {
             return Err(Refusal::error(format_args!("Library '{}' already exists", repeat(&pair[0].name))));
         }
-        let (mut seen, mut functions) = (SortedSet::new(), self.all.iter().flat_map(|library| &library.functions));
+        let (mut seen, mut functions) = (BTreeSet::new(), self.all.iter().flat_map(|library| &library.functions));
         match functions.find(|function| !seen.insert(function.name.to_ascii_lowercase())) {
             Some(twice) => Err(Refusal::error(format_args!("Function {} already exists", repeat(&twice.name)))),
             None if seen.len() > FUNCTIONS_MAX => Err(too_many()),

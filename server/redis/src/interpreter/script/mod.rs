@@ -27,7 +27,7 @@ use bytes::Bytes;
 use drey_core::Error;
 use drey_core::operation::Owner;
 use drey_node::memory::MemoryPlan;
-use drey_service::{Backend, Call, Overlay};
+use drey_service::{Call, Overlay};
 use sha1::{Digest, Sha1};
 
 use crate::commands::{Command, count_of_keys, is};
@@ -135,7 +135,7 @@ pub(crate) async fn manage(
             call.may_use_buckets()?;
             check_size(source)?;
             let body = source.slice_ref(Shebang::of(source)?.body);
-            call.backend().node()?.compute(call.owner(), move || lua::check(&body)).await??;
+            call.backend().node().compute(call.owner(), move || lua::check(&body)).await??;
             Ok(Value::Bytes(Bytes::copy_from_slice(&remember(call.owner(), source))))
         }
         (b"EXISTS", [_, ..]) => Ok(Value::Array(

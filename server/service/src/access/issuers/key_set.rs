@@ -4,7 +4,6 @@ use std::ops::RangeInclusive;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use drey_core::sorted::IndirectSort;
 use drey_tls::hash_token;
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind};
@@ -74,7 +73,7 @@ impl Published {
                 && key["key_ops"].as_array().is_none_or(|operations| operations.iter().any(|it| it == "verify"))
         });
         let mut keys: Vec<Value> = for_signatures.map(stored_part).filter(can_verify).collect();
-        keys.indirect_sort_by_key(Value::to_string);
+        keys.sort_by_key(Value::to_string);
         keys.dedup();
         let flaw = match keys.len() {
             0 if !listed.is_empty() => Some(NO_USABLE_KEY.to_owned()),

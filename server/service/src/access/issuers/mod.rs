@@ -29,7 +29,7 @@ use reqwest::Url;
 
 use super::homes::{self, HomeRequest};
 use super::users::{add_roles, describe_home};
-use crate::{Backend, Call};
+use crate::Call;
 use refresh::Refreshes;
 use stored_keys::StoredKeys;
 
@@ -71,7 +71,7 @@ pub async fn set(call: &Call, request: SetIssuerRequest) -> Result<proto::Issuer
 
 /// Returns the stored form of the keys at the source that an administrator has named.
 async fn load_keys(call: &Call, issuer: &Issuer, is_new: bool) -> Result<String, Error> {
-    let node = call.backend().node()?;
+    let node = call.backend().node();
     let source = issuer.clone();
     let published = node.compute(call.owner(), move || loading::load(&source)).await?.map_err(Error::Refused)?;
     let lacks_keys = is_new && published.keys.is_empty();

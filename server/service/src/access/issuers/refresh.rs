@@ -3,11 +3,11 @@
 //! Each node loads the keys regularly, and when it sees a token that no known key has signed. It stores them in the
 //! cluster if they have changed. If it cannot load them, the stored ones stay in use.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
-use drey_core::sorted::SortedMap;
 use drey_core::system::access::{Issuer, KeySource};
 use drey_node::node::instruments::members;
 use drey_node::node::program_state::state_of;
@@ -17,8 +17,8 @@ use serde_json::Value;
 use super::stored_keys::StoredKeys;
 use super::verification::{self, UNKNOWN_KEY};
 use super::{key_set, loading};
+use crate::Call;
 use crate::access::keeper::store;
-use crate::{Backend, Call};
 
 /// A key that an issuer has withdrawn stays in use for up to this long.
 const WEB_INTERVAL: Duration = Duration::from_secs(300);
@@ -38,7 +38,7 @@ const STORE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The loads of a node, by the name of the issuer.
 #[derive(Default)]
-pub(super) struct Refreshes(Mutex<SortedMap<String, Refresh>>);
+pub(super) struct Refreshes(Mutex<BTreeMap<String, Refresh>>);
 
 #[derive(Default)]
 struct Refresh {
@@ -77,7 +77,7 @@ impl Refresh {
 }
 
 impl Refreshes {
-    fn locked(&self) -> MutexGuard<'_, SortedMap<String, Refresh>> {
+    fn locked(&self) -> MutexGuard<'_, BTreeMap<String, Refresh>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -186,7 +186,7 @@ fn store_keys(node: &NodeHandle, loaded_for: &Issuer, published: &[Value]) -> Re
     Ok(stored.refused_ids(published))
 }
 
-impl<B: Backend> Call<B> {
+impl Call {
     /// Waits a moment for the key of the caller's token, if its issuer may have begun to use a new one.
     pub async fn await_key_of_caller(&self) {
         if self.caller().has_token()

@@ -8,7 +8,6 @@
 use std::collections::BTreeMap;
 
 use drey_core::NodeId;
-use drey_core::sorted::IndirectSort;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -99,7 +98,7 @@ impl StoredKeys {
     fn within_limit(&self, keys: &[Value]) -> Vec<Value> {
         let (in_use, new): (Vec<&Value>, Vec<&Value>) = keys.iter().partition(|key| self.keys.contains(key));
         let mut taken: Vec<Value> = in_use.into_iter().chain(new).take(KEYS_MAX).cloned().collect();
-        taken.indirect_sort_by_key(Value::to_string);
+        taken.sort_by_key(Value::to_string);
         taken
     }
 }

@@ -7,7 +7,6 @@ use drey_node::node::known_indexes::{Fingerprint, IndexUse, KnownIndexes};
 use sha1::{Digest, Sha1};
 
 use super::ConsulKeyspace;
-use crate::Backend;
 
 /// The hash of what a request has read, and of its result. Members of different releases compare fingerprints, so the
 /// same parts must give the same hash in all of them.
@@ -46,22 +45,17 @@ impl ConsulKeyspace<'_> {
 
     /// Remembers a fingerprint on this node.
     pub fn remember(self, fingerprint: Fingerprint, usage: IndexUse) {
-        if let Ok(node) = self.0.call.backend().node() {
-            KnownIndexes::of(node).add(fingerprint, usage);
-        }
+        KnownIndexes::of(self.0.call.backend().node()).add(fingerprint, usage);
     }
 
     /// Returns whether this node remembers a fingerprint.
     pub fn remembers(self, fingerprint: Fingerprint) -> bool {
-        self.0.call.backend().node().is_ok_and(|node| KnownIndexes::of(node).contains(fingerprint))
+        KnownIndexes::of(self.0.call.backend().node()).contains(fingerprint)
     }
 
     /// Returns whether any member in reach remembers one of the fingerprints.
     pub async fn cluster_remembers(self, fingerprints: &[Fingerprint]) -> bool {
-        match self.0.call.backend().node() {
-            Ok(node) => KnownIndexes::cluster_contains_any(node, fingerprints).await,
-            Err(_) => false,
-        }
+        KnownIndexes::cluster_contains_any(self.0.call.backend().node(), fingerprints).await
     }
 
     /// Returns the version and the time of the bucket's creation, which tell it from earlier buckets of its name.

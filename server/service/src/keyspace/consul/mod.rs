@@ -21,7 +21,7 @@ use drey_node::{ClientId, runtime};
 
 use super::{Keyspace, wrong_outcome};
 use crate::budgets::client::SMALL_REPLY_BYTES_MAX;
-use crate::{Backend, Budgets, Call, buckets};
+use crate::{Budgets, Call, buckets};
 pub use flags::{check_count, put_with_flags, scan_flags, write_with_former_flags};
 pub use indexes::ReplyHash;
 pub use sessions::{SessionList, session_uuid};

@@ -14,7 +14,7 @@ use drey_service::text::duration;
 
 use super::fingerprint::{Digester, Fingerprint, TYPES};
 use super::piles::{OF_DREY, Pair, Piles};
-use crate::buckets::import::{Losses, MARK, Source, TIMEOUT_MIN, failed};
+use crate::buckets::import::{Losses, Source, TIMEOUT_MIN, failed};
 use crate::keys::flags::Flags;
 use crate::output::printable;
 use crate::output::progress::Progress;
@@ -164,8 +164,7 @@ impl Comparison {
                 end => return Ok(end.map(drop)),
             };
             let now_ms = runtime::now().wall_ms;
-            self.is_unfinished |= chunk.entries.iter().any(|entry| entry.key == MARK);
-            for entry in chunk.entries.into_iter().filter(|entry| entry.key != MARK) {
+            for entry in chunk.entries {
                 let flags = match flags.of(bucket, &entry.key).await {
                     Ok(flagged) => flagged.flags,
                     Err(error) => return Ok(Err(error)),

@@ -23,7 +23,7 @@ pub(super) use fingerprint::Fingerprint;
 pub(super) use piles::OF_DREY;
 
 #[derive(Debug, Subcommand)]
-pub(crate) enum CompareCommand {
+pub enum CompareCommand {
     /// Compare drey with a source of `drey import`, and name the keys that differ
     ///
     /// It compares all keys, values, types and expiries, the revisions of etcd and the flags of Consul. It changes

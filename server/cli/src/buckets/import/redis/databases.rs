@@ -1,8 +1,9 @@
 //! Brings each database of a Redis to the bucket in which `SELECT` finds it, or one to a named bucket.
 
+use std::collections::BTreeSet;
+
 use drey_client::Code;
 use drey_client::proto::CreateBucketRequest;
-use drey_core::sorted::SortedSet;
 
 use super::url::USAGE;
 use crate::buckets::import::{SourceArgs, failed};
@@ -37,7 +38,7 @@ impl Databases {
 
     /// Returns the databases to take, with their buckets, if these have keys. There is at least one.
     pub(super) fn targets(&self, with_keys: impl Iterator<Item = u32>) -> Result<Vec<(u32, String)>, Failure> {
-        let mut numbers: SortedSet<u32> = self.only.map_or_else(|| with_keys.collect(), |only| [only].into());
+        let mut numbers: BTreeSet<u32> = self.only.map_or_else(|| with_keys.collect(), |only| [only].into());
         if numbers.is_empty() {
             numbers.insert(0);
         }

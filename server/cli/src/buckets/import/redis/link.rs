@@ -1,11 +1,11 @@
 //! A connection to one server of Redis or Valkey, and what that says about itself.
 
+use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
 
 use bytes::Bytes;
 use drey_client::Credentials;
-use drey_core::sorted::SortedMap;
 use redis_protocol::resp2::types::OwnedFrame::{self, BulkString};
 
 use super::url::USAGE;
@@ -35,7 +35,7 @@ pub(super) struct Link {
 
 /// The fields of a reply to `INFO`.
 #[derive(Default)]
-pub(super) struct Info(pub SortedMap<String, String>);
+pub(super) struct Info(pub BTreeMap<String, String>);
 
 pub(super) fn words(line: &str) -> Vec<Bytes> {
     line.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect()

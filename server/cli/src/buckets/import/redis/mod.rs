@@ -52,7 +52,6 @@ impl Summaries {
             check(&bucket, rows)?
         } else {
             databases.create(context, &bucket).await?;
-            follow::marks::abandon(context, &bucket).await?;
             copy(context, &bucket, rows, 0).await?
         };
         match &mut self.all {

@@ -1,10 +1,10 @@
 //! Finds the servers that have the data: the one of a URL, the primary that a Sentinel names, or the
 //! primaries of a cluster.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::sorted::SortedMap;
 use redis_protocol::resp2::types::OwnedFrame::{self, Array, BulkString, Integer};
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -18,7 +18,7 @@ const SLOTS: i64 = 16_384;
 const REPLICA_LAG_MAX: Duration = Duration::from_secs(1);
 
 /// The number of the primary for each range of slots, by its last slot.
-type Slots = SortedMap<u16, u16>;
+type Slots = BTreeMap<u16, u16>;
 
 pub(super) struct Topology {
     pub primaries: Vec<Server>,
@@ -26,7 +26,7 @@ pub(super) struct Topology {
     pub infos: Vec<Info>,
     slots: Slots,
     /// Those with keys, and the numbers of these. None if the user lacks the permission for `INFO`.
-    pub databases: Option<SortedMap<u32, u64>>,
+    pub databases: Option<BTreeMap<u32, u64>>,
     /// A hash that changes when a primary restarts, or another server becomes one.
     pub incarnation: u64,
 }
@@ -83,7 +83,7 @@ impl Topology {
 
     fn of(primaries: Vec<Server>, slots: Slots) -> Result<Topology, Failure> {
         let mut infos = Vec::new();
-        let (mut databases, mut incarnation) = (SortedMap::new(), 0);
+        let (mut databases, mut incarnation) = (BTreeMap::new(), 0);
         for primary in &primaries {
             let info = primary.connect()?.info("INFO")?.unwrap_or_default();
             if info.get("loading") == "1" {
@@ -149,8 +149,8 @@ impl Topology {
     }
 
     /// Groups keys by the numbers of their primaries.
-    pub(super) fn by_primary(&self, keys: impl Iterator<Item = Bytes>) -> SortedMap<u16, Vec<Bytes>> {
-        let mut groups = SortedMap::<u16, Vec<Bytes>>::new();
+    pub(super) fn by_primary(&self, keys: impl Iterator<Item = Bytes>) -> BTreeMap<u16, Vec<Bytes>> {
+        let mut groups = BTreeMap::<u16, Vec<Bytes>>::new();
         for key in keys {
             let range = self.slots.range(redis_protocol::redis_keyslot(&key)..).next();
             groups.entry(range.map_or(0, |(_, primary)| *primary)).or_default().push(key);
@@ -159,7 +159,7 @@ impl Topology {
     }
 
     pub(super) fn numbers(&self) -> impl Iterator<Item = u32> {
-        self.databases.iter().flat_map(SortedMap::keys).copied()
+        self.databases.iter().flat_map(BTreeMap::keys).copied()
     }
 }
 
@@ -213,7 +213,7 @@ fn primaries_at(mut link: Link, is_cluster: bool) -> Result<(Vec<Server>, Slots)
     let ranges = link.ask(words("CLUSTER SLOTS"));
     let ranges = ranges.map_err(|failure| failure.or("for a cluster, also the right +cluster|slots"))?;
     let server = &link.server;
-    let mut last_slots = SortedMap::<String, Vec<u16>>::new();
+    let mut last_slots = BTreeMap::<String, Vec<u16>>::new();
     let mut slots = 0;
     let Array(ranges) = ranges else { return Err(server.unexpected()) };
     for range in &ranges {

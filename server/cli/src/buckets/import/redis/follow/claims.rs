@@ -1,13 +1,12 @@
 //! The buckets that an import follows into. Each must be empty, or have an unfinished import of the same source.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, RandomState};
 
 use drey_client::proto::replicate_request::Step;
 use drey_client::proto::{BucketImport, ReplicateRequest};
 use drey_client::{Client, Code, Error, Scan};
-use drey_core::sorted::{SortedMap, SortedSet};
 
-use super::marks::{MARK, Mark};
 use super::progress::Progress;
 use super::target::Target;
 use crate::buckets::import::redis::databases::Databases;
@@ -26,15 +25,14 @@ pub(super) struct Claims<'a> {
     pub databases: Databases,
     source: String,
     /// By the numbers of their databases.
-    pub targets: SortedMap<u32, Target>,
+    pub targets: BTreeMap<u32, Target>,
 }
 
 /// What an earlier import of the same source has left in a bucket.
 struct Unfinished {
     number: u32,
     name: String,
-    import: Option<BucketImport>,
-    mark: Option<Mark>,
+    import: BucketImport,
 }
 
 pub(super) fn cannot_import(context: &Context, name: &str, error: &Error) -> Failure {
@@ -44,7 +42,7 @@ pub(super) fn cannot_import(context: &Context, name: &str, error: &Error) -> Fai
 impl<'a> Claims<'a> {
     pub(super) fn new(context: &'a Context, databases: Databases, source: String) -> Claims<'a> {
         let client = context.client.with_timeout(context.client.timeout().max(TIMEOUT_MIN));
-        Claims { context, client, databases, source, targets: SortedMap::new() }
+        Claims { context, client, databases, source, targets: BTreeMap::new() }
     }
 
     pub(super) fn names(&self) -> Vec<(u32, String)> {
@@ -64,16 +62,14 @@ impl<'a> Claims<'a> {
                 Err(error) if matches!(error.code, Code::BucketNotFound | Code::PermissionDenied) => continue,
                 described => described.map_err(failed)?.importing,
             };
-            let mark = Mark::read(&self.client.bucket(&name)).await.map_err(failed)?;
-            let mark = mark.filter(|mark| mark.source == self.source);
             let is_continued = |progress: Progress| {
                 progress.database == number && primaries.iter().any(|primary| progress.position_at(primary).is_some())
             };
             let is_same = |import: &BucketImport| {
                 import.source == self.label() || Progress::of(&import.progress).is_some_and(is_continued)
             };
-            if import.as_ref().map_or(mark.is_some(), is_same) {
-                found.push(Unfinished { number, name, import, mark });
+            if let Some(import) = import.filter(is_same) {
+                found.push(Unfinished { number, name, import });
             }
         }
         Ok(found)
@@ -82,28 +78,20 @@ impl<'a> Claims<'a> {
     /// Ends an earlier import without its source. Returns the buckets, of which there are none without a complete copy.
     pub(super) async fn finish_alone(&self) -> Result<Vec<(u32, String)>, Failure> {
         let found = self.find_unfinished(&[]).await?;
-        let progress = |bucket: &Unfinished| Progress::of(&bucket.import.as_ref()?.progress);
-        let is_complete =
-            |bucket: &Unfinished| progress(bucket).is_some() || bucket.mark.as_ref().is_some_and(|it| it.is_complete);
+        let progress = |bucket: &Unfinished| Progress::of(&bucket.import.progress);
+        let is_complete = |bucket: &Unfinished| progress(bucket).is_some();
         // The other databases had no keys when that copy was made.
-        let copied: SortedSet<u32> =
-            found.iter().filter_map(progress).flat_map(|progress| progress.databases).collect();
-        let mut needed = found.iter().filter(|bucket| bucket.mark.is_some() || copied.contains(&bucket.number));
+        let copied: BTreeSet<u32> = found.iter().filter_map(progress).flat_map(|progress| progress.databases).collect();
+        let mut needed = found.iter().filter(|bucket| copied.contains(&bucket.number));
         if !found.iter().any(is_complete) || !needed.all(is_complete) {
             return Ok(Vec::new());
         }
         for number in copied.iter().filter(|number| found.iter().all(|bucket| bucket.number != **number)) {
             say(&format!("warning: the copy also had database {number}, whose bucket is gone or no longer importing"));
         }
-        for Unfinished { name, import, mark, .. } in &found {
-            let bucket = self.client.bucket(name);
-            let failed = |error| cannot_import(self.context, name, &error);
-            if let Some(import) = import {
-                abort::end(&bucket, import.claim).await.map_err(failed)?;
-            }
-            if mark.is_some() {
-                bucket.delete(MARK).await.map_err(failed)?;
-            }
+        for Unfinished { name, import, .. } in &found {
+            let ended = abort::end(&self.client.bucket(name), import.claim).await;
+            ended.map_err(|error| cannot_import(self.context, name, &error))?;
         }
         Ok(found.into_iter().map(|bucket| (bucket.number, bucket.name)).collect())
     }
@@ -111,40 +99,22 @@ impl<'a> Claims<'a> {
     /// Claims the buckets that an earlier import of this source has left.
     pub(super) async fn adopt(&mut self, source: &Topology) -> Result<(), Failure> {
         let found = self.find_unfinished(&source.infos).await?;
-        // The first check leaves buckets in use writable. The second one sees all that was written until the claims.
-        self.check_unused(&found).await?;
         for bucket in &found {
-            self.take(bucket).await?;
-        }
-        self.check_unused(&found).await
-    }
-
-    async fn check_unused(&self, found: &[Unfinished]) -> Result<(), Failure> {
-        for Unfinished { name, mark, .. } in found {
-            let Some(mark) = mark else { continue };
-            let newer = mark.newer_key(&self.client.bucket(name)).await;
-            if let Some(key) = newer.map_err(|error| cannot_import(self.context, name, &error))? {
-                let why = format!("`{}` was written after the last write of the import", printable(&key));
-                return Err(self.in_use(name, &why).or("the same command with --finish, to keep the bucket as it is"));
-            }
+            self.take(bucket.number, &bucket.name, Some(&bucket.import)).await?;
         }
         Ok(())
     }
 
-    async fn take(&mut self, Unfinished { number, name, import, mark }: &Unfinished) -> Result<(), Failure> {
+    async fn take(&mut self, number: u32, name: &str, former: Option<&BucketImport>) -> Result<(), Failure> {
         let request = ReplicateRequest {
             claim: RandomState::new().hash_one(name).max(1),
             source: self.label(),
-            former_claim: import.as_ref().map_or(0, |import| import.claim),
-            adopts_keys: mark.is_some(),
+            former_claim: former.map_or(0, |import| import.claim),
             ..ReplicateRequest::default()
         };
         let claimed = Target::claim(&self.client, name, request).await;
-        let mut target = claimed.map_err(|error| cannot_import(self.context, name, &error))?;
-        if let Some(mark) = mark {
-            target.progress.get_or_insert(Progress { incarnation: mark.incarnation, ..Progress::default() });
-        }
-        self.targets.insert(*number, target);
+        let target = claimed.map_err(|error| cannot_import(self.context, name, &error))?;
+        self.targets.insert(number, target);
         Ok(())
     }
 
@@ -154,10 +124,11 @@ impl<'a> Claims<'a> {
         for number in numbers.into_iter().filter(|number| !self.targets.contains_key(number)) {
             let Some(name) = self.databases.bucket_of(number)? else { continue };
             self.databases.create(self.context, &name).await?;
-            free.push(Unfinished { import: self.check_free(&name).await?, number, name, mark: None });
+            let former = self.check_free(&name).await?;
+            free.push((number, name, former));
         }
-        for bucket in &free {
-            self.take(bucket).await?;
+        for (number, name, former) in free {
+            self.take(number, &name, former.as_ref()).await?;
         }
         Ok(())
     }
@@ -210,7 +181,7 @@ impl<'a> Claims<'a> {
             let mut keys = bucket.scan(Scan::all().keys_only(true).consistent(false)).await.map_err(failed)?;
             while let Some(chunk) = keys.next_chunk().await.map_err(failed)? {
                 // A key whose time has ended keeps its last millisecond.
-                copied += chunk.entries.iter().filter(|it| it.ttl_ms != Some(1) && it.key != MARK).count() as u64;
+                copied += chunk.entries.iter().filter(|it| it.ttl_ms != Some(1)).count() as u64;
             }
         }
         let present = self.keys_of(source);

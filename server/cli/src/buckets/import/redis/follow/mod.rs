@@ -8,7 +8,6 @@
 
 mod barriers;
 mod claims;
-pub(in crate::buckets::import) mod marks;
 mod progress;
 mod replay;
 mod replica;

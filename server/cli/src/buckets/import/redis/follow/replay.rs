@@ -2,6 +2,7 @@
 //!
 //! A command that drey refuses leaves its keys different. Like all keys that change, they become [`Suspects`].
 
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::time::Duration;
 
@@ -9,7 +10,6 @@ use bytes::Bytes;
 use drey_client::Code;
 use drey_client::proto::ReplicateRequest;
 use drey_client::proto::replicate_request::Step;
-use drey_core::sorted::SortedMap;
 use tokio::time::Instant;
 
 use super::barriers::Barrier;
@@ -58,7 +58,7 @@ pub(super) struct Command {
 /// Commands that have arrived from one primary.
 #[derive(Default)]
 struct Batch {
-    by_database: SortedMap<u32, Vec<Command>>,
+    by_database: BTreeMap<u32, Vec<Command>>,
     /// It is inside no transaction, unless that is too large.
     end: Position,
     is_full: bool,

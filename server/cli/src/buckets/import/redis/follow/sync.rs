@@ -1,8 +1,9 @@
 //! Synchronizes with the source: continues at the stored offsets, or else makes a new copy. That is staged beside the
 //! old one, which stays until the new one is complete.
 
+use std::collections::BTreeSet;
+
 use drey_client::proto::replicate_request::Step;
-use drey_core::sorted::SortedSet;
 
 use super::claims::cannot_import;
 use super::progress::{Position, Progress};
@@ -101,7 +102,7 @@ impl Replay<'_> {
         let databases = self.claims.databases.targets(source.numbers())?;
         self.claims.claim(databases.into_iter().map(|(number, _)| number)).await?;
         let mut losses = Losses::default();
-        let mut staged = SortedSet::new();
+        let mut staged = BTreeSet::new();
         for (number, _) in self.claims.names() {
             let writer = self.staged_writer(number, &mut staged).await?.expect("the database is taken");
             if replicas.is_empty() {
@@ -125,7 +126,7 @@ impl Replay<'_> {
     }
 
     /// Begins the new copy of a database, unless it is among those that are `staged`. None if it is not taken.
-    async fn staged_writer(&mut self, number: u32, staged: &mut SortedSet<u32>) -> Result<Option<Writer>, Failure> {
+    async fn staged_writer(&mut self, number: u32, staged: &mut BTreeSet<u32>) -> Result<Option<Writer>, Failure> {
         self.claims.claim([number]).await?;
         let Some(target) = self.claims.targets.get_mut(&number) else { return Ok(None) };
         if staged.insert(number) {

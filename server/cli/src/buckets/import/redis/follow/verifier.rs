@@ -3,7 +3,7 @@
 //! It compares all keys once, in the background, and each [suspect](super::suspects) soon after its change. So only the
 //! keys of the last moment are left for the cutover.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +11,6 @@ use drey_client::proto::DeleteOp;
 use drey_client::proto::op::Op;
 use drey_client::{Bucket, Error, Scan};
 use drey_core::name::Key;
-use drey_core::sorted::SortedMap;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -45,7 +44,7 @@ pub(super) struct Verifier {
     /// How long the last full step took.
     step_time: Duration,
     /// Keys that still differed after they were copied again, and how.
-    unequal: SortedMap<Suspect, String>,
+    unequal: BTreeMap<Suspect, String>,
     pub copied_again: u64,
     /// Those of them that the expiry of fields does not explain.
     pub changed: u64,
@@ -151,7 +150,7 @@ impl Verifier {
     }
 
     async fn verify_taken(&mut self, replay: &mut Replay<'_>, source: &Topology) -> Result<(), Failure> {
-        let mut by_database = SortedMap::<u32, Vec<Bytes>>::new();
+        let mut by_database = BTreeMap::<u32, Vec<Bytes>>::new();
         for suspect in &self.taken {
             self.unequal.remove(suspect);
             by_database.entry(suspect.0).or_default().push(suspect.1.clone());
