@@ -2,8 +2,8 @@
 //!
 //! `replica::group_clock` has the rules by which they use it.
 
-use crate::machine::entry::Stamp;
-use crate::types::Term;
+use drey_machine::entry::Stamp;
+use drey_types::Term;
 
 /// A replica's report about its group's clock. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The settings of a shard.
 
-use crate::system::Founder;
-use crate::types::{ClusterId, NodeId, ShardId, Term, Tick};
+use drey_types::system::Founder;
+use drey_types::{ClusterId, NodeId, ShardId, Term, Tick};
 
 /// The settings of one shard. Only `shard` is different for each shard of a node.
 #[derive(Clone, Debug)]
@@ -19,9 +19,9 @@ pub struct Config {
     /// The number of groups with buckets. Their ids are 1..=groups. Group 0 is the system group.
     pub groups: u32,
     /// The maximum number of voters in the cluster, if this node leads the system group.
-    /// [`crate::limits::VOTERS_MAX`], except in simulations.
+    /// [`drey_types::limits::VOTERS_MAX`], except in simulations.
     pub voters_max: usize,
-    /// The newest format that this program reads. [`crate::wire::format::FORMAT`], except in tests
+    /// The newest format that this program reads. [`drey_types::format::FORMAT`], except in tests
     /// of upgrades.
     pub format: u16,
     /// The members that founded the cluster, if this node is one of them. They are the

@@ -9,14 +9,14 @@
 
 use std::fmt;
 
-use bytes::Bytes;
-
-use crate::codec::{Codec, DecodeError, codec};
-use crate::limits::MEMBERS_MAX;
 pub use crate::log::spool_block::SpoolBlock;
-use crate::machine::keys::SUFFIX_BYTES_MAX;
+use bytes::Bytes;
+use drey_machine::keys::SUFFIX_BYTES_MAX;
+use drey_types::codec::{Codec, DecodeError, codec};
+use drey_types::limits::MEMBERS_MAX;
+use drey_types::{GroupId, LogIndex, NodeId, Term, Ticket};
+
 use crate::raft::NUMBER_MAX;
-use crate::types::{GroupId, LogIndex, NodeId, Term, Ticket};
 
 /// The most warnings that wait for a caller.
 const WARNINGS_MAX: usize = 64;
@@ -193,7 +193,6 @@ pub(crate) struct SentCopy {
     pub has_snapshot: bool,
 }
 
-codec! { struct NodeId { 0 } }
 codec! { struct ChunkStart { chunk, after_key } }
 codec! { struct SentCopy { to, after, has_snapshot } }
 codec! { enum CopyBody { 0: Sending { term, copies }, 1: Staged { transfer, start, bytes } } }
@@ -207,7 +206,11 @@ impl CopyMessage {
                 start.chunk.max(*bytes) < NUMBER_MAX && start.after_key.len() <= SUFFIX_BYTES_MAX
             }
         };
-        if is_possible { Ok(CopyMessage { group, body }) } else { Err(DecodeError("a copy that no group has")) }
+        if is_possible {
+            Ok(CopyMessage { group, body })
+        } else {
+            Err(DecodeError::Malformed("a copy that no group has"))
+        }
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use drey_types::disk_space::DiskSpace;
+use drey_types::operation::Request;
+use drey_types::system::Members;
+use drey_types::{NodeId, RequestId, Ticket};
+
 use crate::config::LiveSettings;
-use crate::disk_space::DiskSpace;
 use crate::log::SegmentId;
-use crate::operation::Request;
 use crate::storage_jobs::job::StorageDone;
-use crate::system::Members;
-use crate::types::{NodeId, RequestId, Ticket};
 use crate::wire::envelope::Envelope;
 
 /// An input. The caller passes inputs to [`crate::Shard::step`] in the order in which things

@@ -8,9 +8,10 @@
 use std::cmp::{Ordering, Reverse};
 use std::collections::BTreeMap;
 
-use crate::operation::GroupStatus;
+use drey_types::operation::GroupStatus;
+use drey_types::{GroupId, NodeId};
+
 use crate::raft::LeaderRank;
-use crate::types::{GroupId, NodeId};
 
 /// How long a leader keeps a group before it may transfer it to a member of equal rank.
 const LED_MS_MIN: u64 = 10_000;
@@ -115,7 +116,7 @@ pub(crate) fn next(groups: &[GroupStatus], own: NodeId, led: &[LedGroup]) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{LogIndex, Term};
+    use drey_types::{LogIndex, Term};
 
     fn group(id: u32, leader: u64) -> GroupStatus {
         GroupStatus {

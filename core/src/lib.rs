@@ -1,5 +1,5 @@
-//! drey's engine: the Raft groups, the replicated state machine, the log's records, and the
-//! messages between nodes, without any input or output.
+//! drey's consensus: the Raft groups, the log's records, and the messages between nodes, without any input or
+//! output. It also exports the modules of the two crates below it, `drey-types` and `drey-machine`.
 //!
 //! This crate has no clock, socket, file, thread or random generator. A [`Shard`] is a state
 //! machine: it takes an [`Input`] and the time, and returns [`Output`]s for its caller to perform.
@@ -48,30 +48,14 @@
 //! - If the outcome of a write is unknown, its error says so: `no_leader` always means that nothing
 //!   was proposed.
 
-pub mod archive;
-pub mod budget;
 mod clock_report;
-pub mod codec;
-pub mod collection;
 pub mod config;
 pub mod copies;
-pub mod disk_space;
-pub mod error;
-pub mod executor;
 mod input;
-pub mod knobs;
 mod leader_balance;
-pub mod limits;
 pub mod log;
-pub mod machine;
-#[cfg(feature = "model")]
-pub mod model;
-pub mod mutation;
-pub mod name;
-pub mod operation;
+mod membership;
 mod output;
-pub mod placement;
-pub mod printable;
 pub mod raft;
 pub mod readiness;
 pub mod recovery;
@@ -79,17 +63,21 @@ pub mod replica;
 pub mod scheduler;
 mod shard;
 pub mod shipping;
-pub mod small_limits;
 pub mod storage_jobs;
-pub mod store;
-pub mod system;
-mod types;
 pub mod wire;
 
 pub use clock_report::ClockReport;
 pub use config::Config;
-pub use disk_space::{DiskSpace, DiskSpaceLevel};
-pub use error::Error;
+pub use drey_machine::{self as machine, archive, executor};
+pub use drey_types::disk_space::{DiskSpace, DiskSpaceLevel};
+pub use drey_types::error::Error;
+pub use drey_types::{
+    ClusterId, GroupId, Incarnation, LogIndex, NodeId, RequestId, ShardId, Term, Tick, Ticket, Version, ViewId,
+};
+pub use drey_types::{
+    budget, codec, collection, disk_space, encoding, error, format, knobs, limits, mutation, name, operation,
+    placement, printable, small_limits, store, system, unfinished_buckets,
+};
 pub use input::Input;
 pub use output::{Effects, Output};
 pub use output::{Event, ReadRound};
@@ -98,6 +86,3 @@ pub use shard::Shard;
 pub use shard::start::{RecoverError, Recovered, start_shard};
 pub use shard::turn::Inbox;
 pub use shard::turn::turn;
-pub use types::{
-    ClusterId, GroupId, Incarnation, LogIndex, NodeId, RequestId, ShardId, Term, Tick, Ticket, Version, ViewId,
-};

@@ -4,16 +4,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drey_types::disk_space::{DiskSpace, DiskSpaceLevel};
+use drey_types::error::Error;
+use drey_types::operation::{Command, Reply};
+use drey_types::system::Members;
+use drey_types::{GroupId, LogIndex, NodeId, RequestId, Term, Ticket};
 
 use crate::copies::{ChunkStart, CopyWarning, SpoolJob};
-use crate::disk_space::{DiskSpace, DiskSpaceLevel};
-use crate::error::Error;
 use crate::log::{LogOutput, LogWrite, SegmentId};
-use crate::operation::{Command, Reply};
 use crate::storage_jobs::DivergentData;
 use crate::storage_jobs::job::StorageJob;
-use crate::system::Members;
-use crate::types::{GroupId, LogIndex, NodeId, RequestId, Term, Ticket};
 use crate::wire::envelope::Envelope;
 
 /// An output.
@@ -134,7 +134,7 @@ pub enum Event {
     /// The log was truncated up to this index.
     LogTruncated(GroupId, LogIndex),
     /// This replica became its group's leader, and the group's clock moved forward by more than
-    /// [`crate::limits::CLOCK_JUMP_MS_MAX`]. Keys whose time to live has ended are gone.
+    /// [`drey_types::limits::CLOCK_JUMP_MS_MAX`]. Keys whose time to live has ended are gone.
     ClockJumped {
         /// The group.
         group: GroupId,
@@ -169,14 +169,14 @@ pub trait Effects {
     }
 
     /// Announces the commands of an entry that is not committed yet, so that
-    /// [their keys](crate::storage_jobs::StateView::keys_to_fetch) can be fetched meanwhile.
+    /// [their keys](drey_machine::view::StateView::keys_to_fetch) can be fetched meanwhile.
     fn announce(&mut self, _group: GroupId, _commands: Bytes) {}
 
     /// Sends a notice, on the same link as [`Output::Send`]. Only a shard that gets tasks has any.
     fn send_notice(&mut self, _peer: NodeId, _notice: crate::wire::Notice) {}
 
-    /// Starts to [run a round](crate::executor). Only a shard that gets tasks has any.
-    fn run_round(&mut self, _round: crate::executor::Round) {}
+    /// Starts to [run a round](drey_machine::executor). Only a shard that gets tasks has any.
+    fn run_round(&mut self, _round: drey_machine::executor::Round) {}
 
     /// Starts a job of the spool. Only a shard [with a spool](crate::Shard::enable_spool) has any.
     /// Completed by [`Inbox::spool_done`](crate::Inbox::spool_done).

@@ -1,6 +1,7 @@
 //! Whether a node can serve, given the [verdicts on its replicas](crate::replica::readiness).
 
-use crate::placement::SYSTEM_GROUP;
+use drey_types::placement::SYSTEM_GROUP;
+
 use crate::replica::readiness::ReplicaReadiness;
 
 /// What a node can serve.
@@ -46,7 +47,7 @@ mod tests {
     use super::*;
     use crate::replica::readiness::Obstacle;
     use crate::replica::report::ReplicaReport;
-    use crate::types::GroupId;
+    use drey_types::GroupId;
 
     fn replica(group: u32, has_quorum: bool, obstacle: Option<Obstacle>) -> ReplicaReadiness {
         let report = ReplicaReport { group: GroupId(group), has_leader: has_quorum, ..ReplicaReport::default() };

@@ -7,7 +7,8 @@
 
 use std::collections::BTreeSet;
 
-use drey_core::wire::handshake::{FIXED_BYTES, Hello, MAGIC, PeerStatus, Refusal, RefusalDuration};
+use drey_core::system::PeerStatus;
+use drey_core::wire::handshake::{FIXED_BYTES, Hello, MAGIC, Refusal, RefusalDuration};
 use drey_core::wire::known_peers::{KnownPeers, Origin};
 use drey_core::{Incarnation, NodeId};
 use libfuzzer_sys::fuzz_target;

@@ -7,9 +7,9 @@
 #![no_main]
 
 use bytes::Bytes;
+use drey_core::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Write};
-use drey_core::wire::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::wire::frame::{self, FrameReader, HEADER_BYTES};
 use drey_core::{Input, NodeId};
 use libfuzzer_sys::fuzz_target;

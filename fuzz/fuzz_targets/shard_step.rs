@@ -7,6 +7,7 @@
 use std::collections::VecDeque;
 
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
+use drey_core::format::FORMAT;
 use drey_core::limits::VOTERS_MAX;
 use drey_core::log::RecoveredLog;
 use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Request};
@@ -14,7 +15,6 @@ use drey_core::raft::Message;
 use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::store::MemoryStore;
 use drey_core::system::Founder;
-use drey_core::wire::format::FORMAT;
 use drey_core::wire::frame::FrameReader;
 use drey_core::wire::{Body, Envelope};
 use drey_core::{

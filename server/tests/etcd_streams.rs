@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use drey_etcd_api::{
     EmptyRequest, HashKvResponse, HeaderResponse, RangeRequest, RangeResponse, RangeStreamResponse, RevisionRequest,
-    SnapshotPartResponse,
+    SnapshotResponse,
 };
 use futures_lite::{StreamExt, stream};
 use prost::Message;
@@ -222,7 +222,7 @@ fn each_part_of_a_snapshot_says_how_much_of_the_database_follows() {
             put(&channel, key, 1_400 << 10).await;
         }
         let responses = open(&channel, "/etcdserverpb.Maintenance/Snapshot", stream::once(EmptyRequest {})).await;
-        let mut parts: Vec<SnapshotPartResponse> = responses.try_collect().await.unwrap();
+        let mut parts: Vec<SnapshotResponse> = responses.try_collect().await.unwrap();
         let checksum = parts.pop().unwrap();
         assert_eq!((checksum.blob.len(), checksum.remaining_bytes), (32, 0));
         let mut following = 0;

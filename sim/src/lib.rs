@@ -49,19 +49,3 @@ pub mod timeline;
 pub mod trace;
 pub mod workloads;
 pub mod world;
-
-// The paths of earlier releases.
-#[cfg(feature = "mutations")]
-pub use self::search::mutations;
-pub use self::{
-    checkers::{corruptions, divergence, false_replies, history, quiescence as calm},
-    clients::{operator, sessions},
-    faults::{disk_space, network, schedule as fault_schedule, targeted as targeted_faults},
-    node::{disk, links, process, process::effects, store},
-    plan::overrides,
-    run::report,
-    search::{digest, pool, selection, shrink, throughput, totals},
-    trace::{coverage, fingerprint},
-    workloads::{keyspace, ttl_keys},
-    world::shared,
-};

@@ -202,13 +202,14 @@ fn main() -> ExitCode {
         #[cfg(feature = "mutations")]
         Command::Mutations { quickest, only, seeds, selection, threads } => {
             use drey_sim::search::mutations::are_found;
-            use drey_sim::search::planted_bugs::all_bugs;
-            if let Some(number) = only.iter().find(|number| all_bugs().all(|bug| bug.number != **number)) {
+            use drey_sim::search::planted_bugs::{PLANTED_BUGS, with_number};
+            if let Some(number) = only.iter().find(|number| with_number(**number).is_none()) {
                 eprintln!("no planted bug has the number {number}");
                 return ExitCode::FAILURE;
             }
             let seeds: Vec<u64> = selection.of(0..seeds).collect();
-            let wanted = all_bugs().filter(|bug| only.is_empty() || only.contains(&bug.number));
+            let wanted =
+                PLANTED_BUGS.iter().copied().filter(|bug| only.is_empty() || only.contains(&bug.mutation.number()));
             let bugs: Vec<_> = wanted.take(quickest.unwrap_or(usize::MAX)).collect();
             !are_found(&bugs, &seeds, threads.unwrap_or_else(pool::cores))
         }

@@ -5,8 +5,9 @@ mod support;
 
 use criterion::{BenchmarkGroup, Criterion, Throughput, criterion_group, criterion_main, measurement::WallTime};
 use drey_core::log::RecoveredLog;
+use drey_core::machine::apply::Committed;
 use drey_core::machine::entry::{EntryBuilder, Stamp};
-use drey_core::storage_jobs::{Committed, StorageDone, StorageJob, StorageWorker};
+use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
 use drey_core::store::{MemoryStore, Store};
 use drey_core::{INITIAL_LOG_POSITION, LogIndex, Term, Tick, start_shard};
 use drey_node::store::{BtreeOptions, BtreeStore, LsmOptions, LsmStore};

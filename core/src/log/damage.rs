@@ -1,8 +1,7 @@
 //! Damage that recovery reports instead of repairing: where it is, what it is, and what to do.
 
+use drey_types::GroupId;
 use thiserror::Error;
-
-use crate::types::GroupId;
 
 use super::SegmentId;
 

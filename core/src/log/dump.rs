@@ -2,16 +2,16 @@
 //! cannot be read is reported at its position, and reading continues behind it. Only recovery
 //! decides what the contents mean together.
 
-use crate::machine::entry::EntryCommands;
-use crate::machine::pieces::Piece;
-use crate::raft::{Configuration, describe_change};
-use crate::storage_jobs::SnapshotMeta;
-use crate::types::{ClusterId, GroupId, NodeId};
+use drey_machine::entry::EntryCommands;
+use drey_machine::pieces::Piece;
+use drey_types::{ClusterId, GroupId, NodeId};
 
 use super::batch::{BatchHeader, BatchKind, Batches, NoBatch};
 use super::record::BadRecord;
 use super::segment::{NoHeader, SegmentHeader, checksum_seed};
 use super::{BLOCK_BYTES, HardState, LogEntry, Record, SEGMENT_BYTES_MAX, SegmentId};
+use crate::raft::{Configuration, describe_change};
+use crate::storage_jobs::SnapshotMeta;
 
 /// The type of Raft's entries for commands. All other types change the configuration.
 const COMMANDS: u8 = 0;
@@ -183,10 +183,10 @@ mod tests {
     use super::*;
     use crate::log::LogOutput;
     use crate::log::{LogConfig, LogWriter};
-    use crate::machine::entry::{EntryBuilder, Stamp};
-    use crate::name::BucketName;
-    use crate::operation::{Command, Write};
-    use crate::types::{LogIndex, Term, Ticket};
+    use drey_machine::entry::{EntryBuilder, Stamp};
+    use drey_types::name::BucketName;
+    use drey_types::operation::{Command, Write};
+    use drey_types::{LogIndex, Term, Ticket};
 
     const CLUSTER: ClusterId = ClusterId(5);
     const NODE: NodeId = NodeId(6);

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::storage_jobs::SnapshotMeta;
-use crate::types::{GroupId, LogIndex, Term};
+use drey_types::{GroupId, LogIndex, Term};
 
 use super::{GroupCheckpoint, HardState, LogEntry, Record, SegmentId};
+use crate::storage_jobs::SnapshotMeta;
 
 /// The state of a group's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

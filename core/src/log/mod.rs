@@ -17,9 +17,9 @@
 //!   completely, whatever older files still exist.
 
 use bytes::Bytes;
+use drey_types::{ClusterId, GroupId, LogIndex, NodeId, Term};
 
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{ClusterId, GroupId, LogIndex, NodeId, Term};
 
 mod batch;
 mod correction;

@@ -1,9 +1,10 @@
 //! The outputs of the log, above all its writes. A batch is encoded once, directly into the buffer
 //! that is written.
 
+use drey_types::Ticket;
+
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use super::{Record, SegmentId};
-use crate::types::Ticket;
 
 /// An output of a [`LogWriter`](super::LogWriter). The caller performs them in the order given.
 #[derive(Debug)]

@@ -1,7 +1,8 @@
 //! Sets of log indexes, stored as ranges.
 
+use drey_types::LogIndex;
+
 use crate::log::LogEntry;
-use crate::types::LogIndex;
 
 /// Ranges in ascending order that neither touch nor overlap. Both ends are included.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -2,10 +2,11 @@
 
 use std::ops::RangeInclusive;
 
+use drey_types::{ClusterId, NodeId};
+
 use super::batch::{BatchHeader, Batches};
 use super::segment::{SegmentHeader, checksum_seed};
 use super::{BLOCK_BYTES, SegmentId};
-use crate::types::{ClusterId, NodeId};
 
 /// The intact batches at the beginning of a segment.
 #[derive(Clone, Debug, PartialEq, Eq)]

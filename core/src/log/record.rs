@@ -2,11 +2,10 @@
 //! can distinguish a new kind from damage.
 
 use bytes::{BufMut, Bytes};
-
-use crate::storage_jobs::SnapshotMeta;
-use crate::types::{GroupId, LogIndex, NodeId, Term};
+use drey_types::{GroupId, LogIndex, NodeId, Term};
 
 use super::{GroupCheckpoint, HardState, LogEntry, Record};
+use crate::storage_jobs::SnapshotMeta;
 
 const HARD_STATE: u8 = 1;
 const APPEND: u8 = 2;

@@ -8,7 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{ClusterId, GroupId, NodeId};
+use drey_types::{ClusterId, GroupId, NodeId};
 
 use super::batch::BatchHeader;
 use super::group_log::{GroupLog, GroupLogBuilder};
@@ -158,7 +158,7 @@ impl LogScan {
 mod tests {
     use crate::log::batch::{BATCH_HEADER_BYTES, BatchKind, VERSION};
     use crate::log::{BLOCK_BYTES, LogConfig, Record};
-    use crate::types::{LogIndex, Term};
+    use drey_types::{LogIndex, Term};
 
     use super::*;
 

@@ -14,8 +14,9 @@
 
 use std::collections::BTreeMap;
 
+use drey_types::{GroupId, LogIndex};
+
 use super::{OldestSegment, Ranges};
-use crate::types::{GroupId, LogIndex};
 
 /// The range of a replica's entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{ClusterId, GroupId, NodeId, Ticket};
+use drey_types::{ClusterId, GroupId, NodeId, Ticket};
 
 use super::{BLOCK_BYTES, GroupLog, LogConfig, LogOutput, LogWriter, SEGMENT_BYTES_MIN, SegmentId};
 
@@ -56,7 +56,7 @@ fn next_ticket(last: &mut u64) -> impl FnMut() -> Ticket {
 mod tests {
     use super::*;
     use crate::log::{HardState, LogScan};
-    use crate::types::{LogIndex, Term};
+    use drey_types::{LogIndex, Term};
 
     #[test]
     fn a_rewritten_log_replaces_all_earlier_files() {
@@ -67,7 +67,7 @@ mod tests {
             let log = GroupLog { hard_state, truncated, ..GroupLog::default() };
             (0..groups).map(|group| (GroupId(group), log.clone())).collect()
         };
-        for groups in [1, 17, crate::limits::GROUPS_MAX + 1] {
+        for groups in [1, 17, drey_types::limits::GROUPS_MAX + 1] {
             let mut scan = LogScan::new(cluster, node);
             for (epoch, index) in [(1, 10), (2, 20)] {
                 let (segment, file) = rewrite(cluster, node, epoch, &of(groups, index));

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::mutation::{Mutation, is_on};
-use crate::types::{ClusterId, GroupId, NodeId};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{ClusterId, GroupId, NodeId};
 
 use super::batch::{BatchHeader, BatchKind, Batches, NoBatch};
 use super::group_log::GroupLogBuilder;

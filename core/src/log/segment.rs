@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::types::{ClusterId, NodeId};
+use drey_types::{ClusterId, NodeId};
 
 use super::batch::BATCH_HEADER_BYTES;
 use super::record::Reader;

@@ -1,7 +1,8 @@
 //! The bytes of a block in the [spool](crate::copies): a record of the log, and its CRC-32C.
 
+use drey_types::GroupId;
+
 use super::{LogEntry, Record};
-use crate::types::GroupId;
 
 const CHECKSUM_BYTES: usize = 4;
 
@@ -44,7 +45,7 @@ impl SpoolBlock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::{LogIndex, Term};
+    use drey_types::{LogIndex, Term};
 
     #[test]
     fn a_block_is_read_back_unless_it_is_damaged() {

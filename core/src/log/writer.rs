@@ -3,9 +3,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use drey_types::{GroupId, Ticket};
 use thiserror::Error;
-
-use crate::types::{GroupId, Ticket};
 
 use super::batch::{BATCH_HEADER_BYTES, BatchHeader, BatchKind};
 use super::output::LogOutput;

@@ -4,11 +4,11 @@
 use std::fmt;
 
 use bytes::Bytes;
+use drey_types::NodeId;
+use drey_types::limits::MEMBERS_MAX;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfState, EntryType};
 
 use super::protobuf::{Encode, decode_change, entry_type, merge_configuration};
-use crate::limits::MEMBERS_MAX;
-use crate::types::NodeId;
 
 /// A configuration as Raft defines it, plain or joint.
 #[derive(Clone, Debug, Default, PartialEq)]

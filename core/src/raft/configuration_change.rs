@@ -1,14 +1,14 @@
 //! Changes of a group's configuration: proposing and applying them, and who votes or learns now.
 
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{LogIndex, NodeId};
 use raft::StateRole;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry};
 
 use super::configuration::Configuration;
 use super::node::RaftNode;
 use super::protobuf::decode_change;
-use crate::mutation::{Mutation, is_on};
-use crate::system::reconcile::Change;
-use crate::types::{LogIndex, NodeId};
+use crate::membership::reconcile::Change;
 
 impl RaftNode {
     /// Proposes changes of the configuration. Several changes go through a joint configuration,
@@ -112,7 +112,7 @@ mod tests {
     use crate::raft::convert::to_raft;
     use crate::raft::fixtures::config;
     use crate::raft::{Message, RaftConfig, Refused};
-    use crate::types::{LogIndex, Term};
+    use drey_types::{LogIndex, Term};
     use raft::eraftpb::{self, MessageType};
 
     fn vote_requests(member: &mut RaftNode) -> usize {

@@ -1,12 +1,12 @@
 //! Conversions between raft-rs's types and drey's.
 
+use drey_types::{LogIndex, Term};
 use raft::eraftpb::Entry;
 
 use super::configuration::Configuration;
 use super::protobuf::entry_type;
 use crate::log::LogEntry;
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{LogIndex, Term};
 
 pub(super) fn to_raft(entry: LogEntry) -> Entry {
     Entry {

@@ -17,15 +17,15 @@
 //! before it. Terms never decrease along a log. So the member can tell that even truncated entries
 //! differ, though not where the difference begins.
 
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{LogIndex, NodeId};
 use raft::eraftpb::{Message, MessageType};
 use raft::storage::GetEntriesContext;
 use raft::{INVALID_INDEX, StateRole};
 
 use super::convert::meta_of;
 use super::node::RaftNode;
-use crate::mutation::{Mutation, is_on};
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{LogIndex, NodeId};
 
 /// The known difference from a leader.
 #[derive(Clone, Copy, Debug)]

@@ -8,12 +8,12 @@
 //! raft-rs draws its own timeouts from the operating system's random generator.
 //! [`ElectionTimeout::update`] replaces them after every call.
 
+use drey_types::{GroupId, NodeId};
 use raft::{Raft, StateRole};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::configuration::Configuration;
 use super::log_in_memory::LogInMemory;
-use crate::types::{GroupId, NodeId};
 
 /// How long a member waits before it campaigns.
 pub(super) struct ElectionTimeout {

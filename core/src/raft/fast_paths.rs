@@ -1,10 +1,10 @@
 //! Cases in which a group needs fewer messages than raft-rs sends, or needs them later. Each message
 //! wakes a thread of another node, which costs more than the read or write that it is for.
 
+use drey_types::NodeId;
 use raft::eraftpb::{Message, MessageType};
 
 use super::node::RaftNode;
-use crate::types::NodeId;
 
 /// The other voters that have last confirmed reads in time, the latest first.
 #[derive(Default)]

@@ -2,11 +2,11 @@
 #![allow(clippy::unwrap_used)]
 
 use bytes::Bytes;
+use drey_types::{GroupId, LogIndex, NodeId, Term};
 
 use super::configuration::Configuration;
 use super::node::{RaftConfig, RaftNode};
 use crate::log::{HardState, LogEntry};
-use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// Describes a member whose log is truncated up to its last entry, at index 5 and of term 3.
 pub(super) fn config(id: u64, voters: &[u64]) -> RaftConfig {

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use drey_types::{LogIndex, NodeId};
 use raft::SnapshotStatus;
 
 use super::configuration::Configuration;
 use super::node::RaftNode;
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{LogIndex, NodeId};
 
 /// For how many election timeouts a member that keeps up may lack a committed entry. A number of
 /// entries would say little: they may have a few bytes or megabytes, and may arrive once a day.

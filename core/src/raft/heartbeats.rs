@@ -8,10 +8,10 @@
 //! - A response has the [`LeaderRank`] of its sender, unless that is the default.
 //! - The field `reject` of a heartbeat says that the leader has just missed its quorum for a moment.
 
+use drey_types::LogIndex;
 use raft::eraftpb::MessageType;
 
 use super::Message;
-use crate::types::LogIndex;
 
 /// The default of `--leader-priority`. It leaves room to rank one node below all others.
 pub const LEADER_PRIORITY_DEFAULT: u8 = 1;

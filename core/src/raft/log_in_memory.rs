@@ -5,11 +5,11 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use drey_types::{LogIndex, NodeId, Term};
 use raft::eraftpb::{ConfState, Entry, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{LogIndex, NodeId, Term};
 
 /// About what an entry costs besides its payload, in a message and in memory.
 pub(crate) const ENTRY_OVERHEAD_BYTES: u64 = 24;

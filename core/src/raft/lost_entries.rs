@@ -12,11 +12,11 @@
 //! A faulty peer may send such a heartbeat about entries that never existed. So the member also
 //! stops abstaining when a leader's append shows that nothing is missing.
 
+use drey_types::{LogIndex, Term};
 use raft::eraftpb::{Message, MessageType};
 use raft::{ProgressState, StateRole};
 
 use super::node::RaftNode;
-use crate::types::{LogIndex, Term};
 
 impl RaftNode {
     /// Handles a heartbeat that reveals lost entries. Returns the last of them if the loss was not
@@ -120,7 +120,7 @@ mod tests {
     use crate::raft::fixtures::with_log;
     use crate::raft::message::Message as Wrapped;
     use crate::raft::validation::Refused;
-    use crate::types::NodeId;
+    use drey_types::NodeId;
 
     fn message(kind: MessageType, message: Message) -> Wrapped {
         let mut message = Message { from: 1, to: 2, ..message };

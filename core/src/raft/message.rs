@@ -3,15 +3,15 @@
 use std::fmt;
 
 use bytes::Bytes;
+use drey_machine::entry::{ENTRY_HEADER_BYTES, format_of};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{LogIndex, NodeId, Term};
 use raft::eraftpb;
 use raft::eraftpb::{EntryType, MessageType};
 
 use super::convert::meta_of;
 use super::protobuf::{Encode, decode_message};
-use crate::machine::entry::{ENTRY_HEADER_BYTES, format_of};
-use crate::mutation::{Mutation, is_on};
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{LogIndex, NodeId, Term};
 
 /// A message between two replicas. The guard checks it before Raft sees it.
 #[derive(Clone, PartialEq)]
@@ -69,7 +69,7 @@ impl Message {
         // The numbers of these fields in Raft's `Message`.
         const ENTRIES: u64 = 7;
         const SNAPSHOT: u64 = 9;
-        let elements = crate::codec::protobuf::Fields(bytes).map(|(number, content)| match number {
+        let elements = drey_types::codec::protobuf::Fields(bytes).map(|(number, content)| match number {
             ENTRIES => 1,
             SNAPSHOT => content.bytes().len(),
             _ => 0,

@@ -2,6 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use drey_types::limits::UNCOMMITTED_BYTES_MAX;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{GroupId, LogIndex, NodeId, Term};
 use raft::eraftpb::MessageType;
 use raft::{RawNode, ReadOnlyOption, StateRole};
 
@@ -13,11 +16,8 @@ use super::fast_paths::Quickest;
 use super::log_in_memory::LogInMemory;
 use super::message::Message;
 use super::validation::{self, Receiver, Refused};
-use crate::limits::UNCOMMITTED_BYTES_MAX;
 use crate::log::{HardState, LogEntry};
-use crate::mutation::{Mutation, is_on};
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// The maximum number of appends to one follower that it has not answered.
 const APPENDS_IN_FLIGHT_MAX: usize = 256;

@@ -70,7 +70,7 @@ mod tests {
     use crate::raft::fixtures::{config, with_log};
     use crate::raft::message::Message as Wrapped;
     use crate::raft::node::RaftConfig;
-    use crate::types::{LogIndex, NodeId, Term};
+    use drey_types::{LogIndex, NodeId, Term};
 
     /// A member with five entries of term 3. The fourth adds a voter.
     fn member(id: u64, commit: u64) -> RaftNode {

@@ -9,12 +9,11 @@
 //! groups, which no proto3 message has.
 
 use bytes::Bytes;
+use drey_types::codec::protobuf::{put_varint, take_varint, varint_len};
 use raft::eraftpb::{
     ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2, ConfState, Entry, EntryType, Message,
     MessageType, Snapshot, SnapshotMetadata,
 };
-
-use crate::codec::protobuf::{put_varint, take_varint, varint_len};
 
 // The wire types, which are the lowest three bits of a field's key.
 const VARINT: u64 = 0;

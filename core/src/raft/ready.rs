@@ -1,6 +1,8 @@
 //! The work that Raft hands out: what to write, to send and to apply, and in which order.
 
 use bytes::Bytes;
+use drey_machine::apply::Committed;
+use drey_types::{LogIndex, NodeId, Term};
 use raft::eraftpb::{Entry, EntryType};
 
 use super::configuration::Configuration;
@@ -8,8 +10,7 @@ use super::convert::{from_raft, meta_of, read_index_of};
 use super::message::Message;
 use super::node::RaftNode;
 use crate::log::{HardState, LogEntry};
-use crate::storage_jobs::{Committed, SnapshotMeta};
-use crate::types::{LogIndex, NodeId, Term};
+use crate::storage_jobs::SnapshotMeta;
 
 /// The work that Raft hands out at once.
 #[derive(Default)]

@@ -13,11 +13,11 @@
 //! that the others refuse, and cut it off from them. It rises with the clock. So the next election
 //! always finds a higher term, even if a faulty peer has used up all terms before.
 
+use drey_types::{Term, Tick};
 use raft::StateRole;
 use raft::eraftpb::MessageType;
 
 use super::node::RaftNode;
-use crate::types::{Term, Tick};
 
 /// Terms up to this one are accepted, whatever the clock shows. Healthy clusters stay far below.
 const ALWAYS_ACCEPTED: u64 = 1 << 46;
@@ -79,7 +79,7 @@ mod tests {
     use crate::raft::fixtures::config;
     use crate::raft::message::Message as Wrapped;
     use crate::raft::node::RaftConfig;
-    use crate::types::{LogIndex, NodeId};
+    use drey_types::{LogIndex, NodeId};
 
     const SECOND: u64 = 1_700_000_000;
 

@@ -2,13 +2,13 @@
 //! instead. Here they are sent in its name, so that it still follows the member's progress, and
 //! takes over where its log begins.
 
+use drey_types::{LogIndex, NodeId, Term};
 use raft::ProgressState;
 use raft::eraftpb::{Message, MessageType};
 
 use super::convert::to_raft;
 use super::node::RaftNode;
 use crate::log::LogEntry;
-use crate::types::{LogIndex, NodeId, Term};
 
 /// How far a member that takes entries is, as its leader sees it.
 #[derive(Clone, Copy, Debug)]

@@ -2,11 +2,11 @@
 //! faulty program, or an old message of another history, can make it panic. A refused message is
 //! dropped, as if the network had lost it.
 
+use drey_types::{LogIndex, NodeId};
 use raft::eraftpb::{Entry, EntryType, Message, MessageType};
 
 use super::configuration;
 use super::protobuf::decode_change;
-use crate::types::{LogIndex, NodeId};
 
 /// Terms and indexes stay below this limit, so that additions to them cannot overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 48;

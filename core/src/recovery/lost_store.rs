@@ -15,18 +15,19 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drey_machine::Meta;
+use drey_machine::keys::{self, Generation};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::placement::{SYSTEM_GROUP, all_groups};
+use drey_types::store::{Store, WriteSet};
+use drey_types::system::Members;
+use drey_types::{GroupId, NodeId};
+
 use crate::log::{GroupLog, RecoveredLog};
-use crate::machine::Meta;
-use crate::machine::keys::{self, Generation};
-use crate::mutation::{Mutation, is_on};
-use crate::placement::{SYSTEM_GROUP, all_groups};
 use crate::raft::Configuration;
 use crate::replica::INITIAL_LOG_POSITION;
 use crate::storage_jobs::SnapshotMeta;
 use crate::storage_jobs::job::StorageDone;
-use crate::store::{Store, WriteSet};
-use crate::system::Members;
-use crate::types::{GroupId, NodeId};
 
 /// The type of Raft's entries that do not change the configuration.
 const NORMAL: u8 = 0;

@@ -7,7 +7,7 @@
 //! Only a candidate knows whether it has decided. So a later ballot may replace a vote only if the candidate of that
 //! vote has promised the later ballot too, which a member that has decided never does.
 
-use crate::error::Error;
+use drey_types::error::Error;
 
 /// No ballot is higher. A ballot is also the epoch of its promotion, and so about a Unix time in seconds.
 pub const BALLOT_MAX: u64 = 1 << 40;

@@ -8,17 +8,18 @@
 //! A group can be recovered again at any time before the node runs, with the same result. So a
 //! crash needs no care, as long as the log is replaced after the store is on disk.
 
+use drey_machine::Machine;
+use drey_types::name::BucketName;
+use drey_types::placement::SYSTEM_GROUP;
+use drey_types::store::Store;
+use drey_types::system::{Founder, Members};
+use drey_types::{GroupId, LogIndex, NodeId, Term};
+
 use crate::log::{GroupLog, HardState};
-use crate::machine::Machine;
-use crate::name::BucketName;
-use crate::placement::SYSTEM_GROUP;
 use crate::raft::Configuration;
 use crate::raft::changed_votes;
 use crate::recovery::salvage::apply_up_to;
 use crate::replica::INITIAL_LOG_POSITION;
-use crate::store::Store;
-use crate::system::{Founder, Members};
-use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// The node that continues alone.
 #[derive(Clone, Debug)]
@@ -118,7 +119,9 @@ impl SoleMember {
         let last = (machine.applied_term(), machine.applied());
         // A new member may not have received this group yet. It begins empty.
         machine.bootstrap(INITIAL_LOG_POSITION, Configuration::default().encode(), &[]);
-        let writes = machine.continue_alone(self.node, self.epoch, fences).map_err(|error| failed(&error))?;
+        let writes = machine
+            .continue_alone(self.node, Configuration::of([self.node]).encode(), self.epoch, fences)
+            .map_err(|error| failed(&error))?;
         store.write(writes).map_err(|error| failed(&error))?;
         let (index, term) = (machine.applied(), machine.applied_term());
         let hard_state = HardState { term: log.hard_state.term.max(term), commit: index, lost: None, ..log.hard_state };

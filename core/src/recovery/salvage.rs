@@ -8,18 +8,19 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drey_machine::MemoryBounds;
+use drey_machine::apply::Committed;
+use drey_machine::entry::EntryCommands;
+use drey_machine::{Export, Machine, ScanEnd, StoredPages, ValueRecord, visit_parts};
+use drey_types::collection::Part;
+use drey_types::error::failure::Failure;
+use drey_types::name::{BucketName, Key, KeyRange};
+use drey_types::operation::Entry;
+use drey_types::store::{Read, Store, StoreError};
+use drey_types::{LogIndex, NodeId};
 
-use crate::collection::Part;
 use crate::log::GroupLog;
-use crate::machine::MemoryBounds;
-use crate::machine::entry::EntryCommands;
-use crate::machine::{Export, Failure, Machine, ScanEnd, StoredPages, ValueRecord, visit_parts};
-use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::Entry;
 use crate::raft::Configuration;
-use crate::storage_jobs::Committed;
-use crate::store::{Read, Store, StoreError};
-use crate::types::{LogIndex, NodeId};
 
 /// How often a gap is halved at most.
 const HALVED_MAX: usize = 8 * HALF_BYTES_MAX;
@@ -142,7 +143,7 @@ pub fn salvage(
     Some(reading.end(lost))
 }
 
-/// Visits the pages of an [`ReadOp::Export`](crate::operation::ReadOp::Export) of a
+/// Visits the pages of an [`ReadOp::Export`](drey_types::operation::ReadOp::Export) of a
 /// bucket. Returns whether the bucket has history.
 ///
 /// # Errors
@@ -260,11 +261,11 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::machine::entry::{EntryBuilder, Stamp};
-    use crate::name::Key;
-    use crate::operation::{Command, Write};
-    use crate::store::MemoryStore;
-    use crate::types::{GroupId, Term};
+    use drey_machine::entry::{EntryBuilder, Stamp};
+    use drey_types::name::Key;
+    use drey_types::operation::{Command, Write};
+    use drey_types::store::MemoryStore;
+    use drey_types::{GroupId, Term};
 
     /// A store in which some blocks of keys cannot be read.
     struct Damaged {

@@ -3,17 +3,20 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use crate::disk_space::{Verdict, check_bound, check_room_for_waiters};
-use crate::error::Error;
-use crate::limits::UNAPPLIED_BYTES_MAX;
-use crate::machine::rounds::receipts::NO_RECEIPTS;
-use crate::machine::{BucketBounds, steps_with_walls_ahead};
-use crate::name::BucketName;
-use crate::operation::{Command, Write};
+use drey_machine::BucketBounds;
+use drey_machine::quotas::bounds::{check_bound, check_room_for_waiters};
+use drey_machine::rounds::receipts::NO_RECEIPTS;
+use drey_types::disk_space::Verdict;
+use drey_types::error::Error;
+use drey_types::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS};
+use drey_types::limits::UNAPPLIED_BYTES_MAX;
+use drey_types::name::BucketName;
+use drey_types::operation::cost::Cost;
+use drey_types::operation::replay::steps_with_walls_ahead;
+use drey_types::operation::{Command, Write};
+
 use crate::replica::proposals::{Accepted, Waiter, can_be_split};
 use crate::replica::{Replica, Turn};
-use crate::scheduler::cost::Cost;
-use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FORKS};
 
 /// A leader proposes an eviction again if it has not taken effect in this time.
 const EVICTION_RETRY_MS: u64 = 500;

@@ -2,14 +2,15 @@
 
 use std::collections::VecDeque;
 
-use crate::error::Error;
-use crate::machine::entry::Stamp;
-use crate::operation::Reply;
+use drey_machine::apply::{AppliedClock, Committed};
+use drey_machine::entry::Stamp;
+use drey_types::error::Error;
+use drey_types::operation::Reply;
+use drey_types::{LogIndex, Version};
+
 use crate::output::Output;
 use crate::replica::{Replica, Turn};
 use crate::storage_jobs::job::StorageJob;
-use crate::storage_jobs::{AppliedClock, Committed};
-use crate::types::{LogIndex, Version};
 
 /// About what an unapplied entry takes beside its commands: in Raft's log, in its allocation and in its storage job.
 const ENTRY_OVERHEAD_BYTES: usize = 512;

@@ -7,8 +7,8 @@
 //! A follower gets its entries later, but a leader refuses writes. So the groups that the shard leads have a
 //! limit of their own, which the backlog of the others does not use up.
 
-use crate::budget::Budget;
-use crate::operation::LimitStatus;
+use drey_types::budget::Budget;
+use drey_types::operation::LimitStatus;
 
 /// The limit of a shard, unless its node has too little memory for it.
 const BACKLOG_BYTES_MAX: usize = 1 << 30;

@@ -4,17 +4,18 @@
 //!
 //! See [`group_clock`](crate::replica::group_clock) for the rules.
 
+use drey_machine::entry::{EntryBuilder, Stamp, format_of, stamp_of};
+use drey_types::format::{FORMAT_OLDEST, FORMAT_WITH_BOUNDS};
+use drey_types::limits::CLOCK_JUMP_MS_MAX;
+use drey_types::placement::{SYSTEM_GROUP, shard_of};
+use drey_types::{LogIndex, NodeId, Term, Tick};
+
 use crate::clock_report::ClockReport;
-use crate::limits::CLOCK_JUMP_MS_MAX;
 use crate::log::LogEntry;
-use crate::machine::entry::{EntryBuilder, Stamp, format_of, stamp_of};
 use crate::output::{Event, Output};
-use crate::placement::{SYSTEM_GROUP, shard_of};
 use crate::replica::group_clock::{PATIENCE_TICKS, SURVEY_WANTED, is_wall_change};
 use crate::replica::{Replica, Turn};
-use crate::types::{LogIndex, NodeId, Term, Tick};
 use crate::wire::envelope::Body;
-use crate::wire::format::{FORMAT_OLDEST, FORMAT_WITH_BOUNDS};
 
 /// A stamp that is so late may never come: see [`Replica::is_stamp_overdue`].
 const OVERDUE_MS: u64 = 1_000;
@@ -137,7 +138,7 @@ impl Replica {
     /// Returns whether a key expired long ago, but is still in the store because no stamp has moved
     /// the clock. The leader's next stamp will remove it.
     ///
-    /// A read that meets such a key [waits for that stamp](crate::machine::expiry::due_reads) anyway. Once
+    /// A read that meets such a key [waits for that stamp](drey_machine::expiry::due_reads) anyway. Once
     /// it is overdue, all linearizable reads do, also those that only describe buckets.
     pub(super) fn is_stamp_overdue(&self, now: Tick) -> bool {
         let applied = self.store.clock();

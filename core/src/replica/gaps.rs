@@ -7,9 +7,10 @@
 //! that was kept from running notices none. A busy machine therefore costs no leader. Neither does a full network: a
 //! node whose links carry a heavy load reports no gap, and believes no such report.
 
+use drey_types::NodeId;
+use drey_types::mutation::{Mutation, is_on};
+
 use crate::config::Timing;
-use crate::mutation::ExtraMutation;
-use crate::types::NodeId;
 
 /// A gap begins when so many heartbeats are missing.
 const GAP_HEARTBEATS: u64 = 3;
@@ -43,7 +44,7 @@ impl Gaps {
         let was_in_gap = self.is_in_gap;
         self.is_in_gap = silent_ticks > GAP_HEARTBEATS * timing.heartbeat_ticks as u64;
         if self.is_in_gap && !was_in_gap {
-            self.is_leader_given_up = self.ticks < self.distrusted_until && !ExtraMutation::UnsteadyLeaderStays.is_on();
+            self.is_leader_given_up = self.ticks < self.distrusted_until && !is_on(Mutation::UnsteadyLeaderStays);
             if self.has_gap_within(DISTRUST_TIMEOUTS * timing.election_ticks as u64) {
                 self.unsteady_until = self.ticks + UNSTEADY_TIMEOUTS * timing.election_ticks as u64;
             }

@@ -6,11 +6,12 @@
 //! A replica that is slow but advances is not stalled. Neither is one whose whole group stands
 //! still, because no other node has a newer state.
 
+use drey_types::LogIndex;
+use drey_types::error::Error;
+use drey_types::mutation::{Mutation, is_on};
+
 use crate::config::Timing;
-use crate::error::Error;
-use crate::mutation::ExtraMutation;
 use crate::replica::Replica;
-use crate::types::LogIndex;
 
 /// An entry that is on its way is applied within so many ticks.
 const BEHIND_TICKS: u64 = 2;
@@ -96,7 +97,7 @@ impl Replica {
     pub(crate) fn refuses_watches(&self) -> Option<Error> {
         let is_refused = self.lag.lag == Lag::Stalled
             && !self.reachability.is_cut_off()
-            && !ExtraMutation::StalledReplicaKeepsWatches.is_on();
+            && !is_on(Mutation::StalledReplicaKeepsWatches);
         let why = || format!("group {}: node {} has stopped applying changes: ask another node", self.group, self.node);
         is_refused.then(|| Error::NotReady(why()))
     }

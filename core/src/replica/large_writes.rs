@@ -1,4 +1,4 @@
-//! The write that a leader proposes in [pieces](crate::machine::pieces), and those that wait behind it.
+//! The write that a leader proposes in [pieces](drey_machine::pieces), and those that wait behind it.
 //!
 //! Only a few pieces are under way at a time, so heartbeats and the writes of other buckets go between
 //! them. The writes of one bucket keep the order in which they were accepted: a round relies on that.
@@ -6,14 +6,15 @@
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};
 
-use crate::knobs::Knob;
-use crate::machine::Portions;
-use crate::machine::entry::put_command_head;
-use crate::machine::pieces::Piece;
-use crate::name::BucketName;
-use crate::operation::{Command, Write};
+use drey_machine::entry::put_command_head;
+use drey_machine::pieces::Piece;
+use drey_types::LogIndex;
+use drey_types::encoding::writes::portions::Portions;
+use drey_types::knobs::Knob;
+use drey_types::name::BucketName;
+use drey_types::operation::{Command, Write};
+
 use crate::replica::proposals::{Accepted, Waiter};
-use crate::types::LogIndex;
 
 /// The most pieces that are proposed and not applied.
 const PIECES_UNDER_WAY_MAX: usize = 32;

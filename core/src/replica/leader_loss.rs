@@ -5,8 +5,9 @@
 //! order, so that the groups of a lost leader go to different members. Pre-votes keep a member with
 //! wrong information from disturbing a leader that works.
 
+use drey_types::{GroupId, NodeId};
+
 use crate::replica::{Replica, Turn};
-use crate::types::{GroupId, NodeId};
 
 /// How many turns a member has. After that, it waits for its election timeout as usual.
 const TURNS_MAX: usize = 3;

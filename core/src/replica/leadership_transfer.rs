@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::mutation::{Mutation, is_on};
+use drey_types::NodeId;
+use drey_types::mutation::{Mutation, is_on};
+
 use crate::raft::LeaderRank;
 use crate::replica::lag::Lag;
 use crate::replica::{Replica, Turn};
-use crate::types::NodeId;
 
 /// After this many election timeouts without a sync of its log, a leader that found no transferee
 /// steps down.

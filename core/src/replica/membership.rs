@@ -1,14 +1,16 @@
 //! How a leader changes its group's voters and learners until they match the cluster's members.
 
-use crate::disk_space::{DiskSpaceLevel, DiskSpaces};
-use crate::machine::entry::EntryBuilder;
-use crate::mutation::ExtraMutation;
+use std::collections::{BTreeMap, BTreeSet};
+
+use drey_machine::entry::EntryBuilder;
+use drey_types::disk_space::{DiskSpaceLevel, DiskSpaces};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::system::{Founder, Members, SystemWrite};
+use drey_types::{LogIndex, NodeId, Term};
+
+use crate::membership::reconcile::{Replication, Step, View};
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
-use crate::system::reconcile::{Replication, Step, View};
-use crate::system::{Founder, Members, SystemWrite};
-use crate::types::{LogIndex, NodeId, Term};
-use std::collections::{BTreeMap, BTreeSet};
 
 /// The time between two reports about the same members that have left the group.
 const REPORT_EVERY_MS: u64 = 1_000;
@@ -118,7 +120,7 @@ impl Replica {
         let replication = &|id| {
             if !turn.peers_up.contains(&id) {
                 let may_be_restarting =
-                    self.membership.leaving_seen_ms.contains_key(&id) && !ExtraMutation::RestartingVoterLeaves.is_on();
+                    self.membership.leaving_seen_ms.contains_key(&id) && !is_on(Mutation::RestartingVoterLeaves);
                 if may_be_restarting { Replication::Behind } else { Replication::Unreachable }
             } else if self.can_rely_on(id, turn.disk_spaces) && self.raft.matched_by(id) >= required {
                 Replication::CaughtUp

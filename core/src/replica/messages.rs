@@ -1,11 +1,12 @@
 //! Messages between the Raft nodes of a group.
 
-use crate::disk_space::DiskSpaceLevel;
-use crate::limits::UNAPPLIED_BYTES_MAX;
+use drey_types::NodeId;
+use drey_types::disk_space::DiskSpaceLevel;
+use drey_types::limits::UNAPPLIED_BYTES_MAX;
+
 use crate::output::{Event, Output};
 use crate::raft::{Diverged, Message, Refused};
 use crate::replica::{Replica, Turn};
-use crate::types::NodeId;
 use crate::wire::envelope::{Body, Envelope};
 
 impl Replica {

@@ -57,10 +57,11 @@ mod standby_lag;
 pub(crate) mod start;
 mod turn;
 
+use drey_machine::BucketBounds;
+use drey_types::name::BucketName;
+use drey_types::operation::{Command, GroupStatus};
+
 use crate::config::Timing;
-use crate::machine::BucketBounds;
-use crate::name::BucketName;
-use crate::operation::{Command, GroupStatus};
 use crate::raft::RaftNode;
 use crate::replica::admission::RefusedCounts;
 use crate::replica::apply::StoreProgress;
@@ -81,10 +82,12 @@ use crate::replica::scrub::Scrub;
 use crate::replica::snapshot::Snapshots;
 use crate::replica::snapshot::replacement::StateHealth;
 pub(crate) use crate::replica::turn::Turn;
+use std::sync::Arc;
+
+use drey_types::{GroupId, LogIndex, NodeId, Term};
+
 use crate::scheduler::pace::Pace;
 use crate::scheduler::window::Window;
-use crate::types::{GroupId, LogIndex, NodeId, Term};
-use std::sync::Arc;
 
 /// The log position of a newly founded group, as if an entry there had set up its members.
 ///

@@ -4,22 +4,23 @@
 use std::borrow::Cow;
 use std::collections::VecDeque;
 
-use crate::error::Error;
-use crate::knobs::Knob;
-use crate::limits::BATCH_BYTES_MAX;
-use crate::machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder};
-use crate::machine::pieces::PIECE_HEADER_BYTES;
-use crate::machine::rounds::receipts::Receipts;
-use crate::mutation::{Mutation, is_on};
-use crate::name::BucketName;
-use crate::operation::{Command, Reply};
+use drey_machine::entry::{COMMAND_HEADER_BYTES, ENTRY_HEADER_BYTES, EntryBuilder};
+use drey_machine::pieces::PIECE_HEADER_BYTES;
+use drey_machine::rounds::receipts::Receipts;
+use drey_types::error::Error;
+use drey_types::format::FORMAT_WITH_BOUNDS;
+use drey_types::knobs::Knob;
+use drey_types::limits::BATCH_BYTES_MAX;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::name::BucketName;
+use drey_types::operation::cost::Cost;
+use drey_types::operation::{Command, Reply};
+use drey_types::{GroupId, LogIndex, NodeId, RequestId, Term};
+
 use crate::raft::ProposeError;
 use crate::replica::clock_sync::EntryHeader;
 use crate::replica::large_writes::LargeWrites;
 use crate::replica::{Replica, Turn};
-use crate::scheduler::cost::Cost;
-use crate::types::{GroupId, LogIndex, NodeId, RequestId, Term};
-use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// The size of a piece of a large write. A larger record would slow the store's reads of the keys before it.
 const PIECE_BYTES: usize = 128 << 10;

@@ -1,9 +1,10 @@
 //! Removes data that is no longer part of the group's state, such as the keys of dropped buckets,
 //! in small steps between other jobs of the store.
 
+use drey_types::GroupId;
+
 use crate::output::Output;
 use crate::storage_jobs::job::StorageJob;
-use crate::types::GroupId;
 
 /// The maximum number of keys that one job removes. Other jobs wait meanwhile.
 const KEYS_PER_JOB_MAX: usize = 512;

@@ -12,11 +12,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drey_types::NodeId;
+use drey_types::mutation::{Mutation, is_on};
+
 use crate::config::Timing;
-use crate::mutation::ExtraMutation;
 use crate::replica::gaps::Gaps;
 use crate::replica::{Replica, Turn};
-use crate::types::NodeId;
 use crate::wire::envelope::Body;
 
 /// How many heartbeats of a leader may be missing before it gets no more requests.
@@ -213,7 +214,7 @@ impl Replica {
 
     /// Notes a message from a peer. `is_linked` says whether this node can send to that peer.
     pub(crate) fn hear(&mut self, from: NodeId, is_linked: bool) {
-        if is_linked || ExtraMutation::HeardLeaderIsInReach.is_on() {
+        if is_linked || is_on(Mutation::HeardLeaderIsInReach) {
             self.reachability.heard(from);
         }
     }

@@ -8,10 +8,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::machine::expiry::due_reads::AwaitedExpiry;
-use crate::mutation::{Mutation, is_on};
-use crate::operation::ReadOp;
-use crate::types::{GroupId, LogIndex, RequestId, Term};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::operation::AwaitedExpiry;
+use drey_types::operation::ReadOp;
+use drey_types::{GroupId, LogIndex, RequestId, Term};
 
 /// The most questions of a round whose answers still count.
 const QUESTIONS_MAX: usize = 16;

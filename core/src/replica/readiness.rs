@@ -12,10 +12,11 @@
 
 use std::fmt;
 
+use drey_types::LogIndex;
+
 use crate::replica::lag::Lag;
 use crate::replica::report::ReplicaReport;
 use crate::replica::{INITIAL_LOG_POSITION, Replica, Turn};
-use crate::types::LogIndex;
 
 /// The time after which an unanswered request for a read index is repeated.
 const ASK_AGAIN_MS: u64 = 1_000;

@@ -3,17 +3,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::Error;
-use crate::mutation::{Mutation, is_on};
-use crate::operation::ReadOp;
+use drey_types::error::Error;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::operation::ReadOp;
+use drey_types::placement::SYSTEM_GROUP;
+use drey_types::{LogIndex, RequestId, Ticket};
+
 use crate::output::{Output, ReadRound};
-use crate::placement::SYSTEM_GROUP;
 use crate::replica::lag::Lag;
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ExpiringRead, Impatience, ReadForLeader, WaitingRead};
 use crate::replica::{Replica, Turn};
 use crate::storage_jobs::job::{StorageJob, TicketedRead};
-use crate::types::{LogIndex, RequestId, Ticket};
 
 impl Replica {
     /// Returns the time from which reads count the remaining times to live.

@@ -5,11 +5,12 @@
 
 use std::collections::VecDeque;
 
+use drey_types::{GroupId, Term};
+
 use crate::log::{GroupCheckpoint, HardState, LogWriter, Record};
 use crate::output::ReadRound;
 use crate::raft::{Message, Ready};
 use crate::replica::{Replica, Turn};
-use crate::types::{GroupId, Term};
 
 /// The most messages that join those of an earlier ready. Heartbeats and reads cause them for as long as a disk hangs.
 /// Raft tolerates the loss of the others.

@@ -1,10 +1,11 @@
 //! What a node needs to know about a replica to decide whether it is ready, and whether a member can stop.
 
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{GroupId, LogIndex, NodeId};
+
 use crate::config::Timing;
-use crate::mutation::ExtraMutation;
 use crate::replica::Replica;
 use crate::replica::lag::Lag;
-use crate::types::{GroupId, LogIndex, NodeId};
 
 /// The state of a replica at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,7 +53,7 @@ impl Replica {
             group: self.group,
             has_leader: self.known_leader().is_some(),
             is_in_touch: self.reachability.is_in_touch(timing)
-                || (ExtraMutation::StandbyNeedsNoQuorum.is_on() && self.standby_lag.complete_until_ms.is_some()),
+                || (is_on(Mutation::StandbyNeedsNoQuorum) && self.standby_lag.complete_until_ms.is_some()),
             missed_ms: self.reachability.silent_ms(timing).max(self.lag.stalled_ms(timing)),
             is_cut_off: self.reachability.is_cut_off(),
             led_until: self.raft.is_leader().then(|| self.raft.last_index()),
@@ -61,7 +62,7 @@ impl Replica {
             lacks_entries: self.lacks_entries(),
             lag: self.lag.lag,
             complete_until_ms: self.standby_lag.complete_until_ms,
-            written_ms: crate::shipping::wall_time_ms(self.applied_stamp()),
+            written_ms: drey_machine::entry::wall_time_ms(self.applied_stamp()),
             awaits_vote: will_vote && !configuration.steady_voters().contains(&self.node),
             voters: configuration.voters(),
             outgoing_voters: configuration.outgoing_voters(),

@@ -1,8 +1,9 @@
 //! A replica's role, leader or follower, and what a change of it starts and ends.
 
+use drey_types::{NodeId, Term};
+
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
-use crate::types::{NodeId, Term};
 
 /// The role as of the last turn. Raft may have changed it since.
 #[derive(Default)]

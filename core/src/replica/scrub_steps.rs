@@ -6,14 +6,15 @@
 
 use std::collections::BTreeSet;
 
-use crate::limits::SCRUB_PART_BYTES_MAX;
-use crate::machine::Digest;
-use crate::machine::entry::EntryBuilder;
+use drey_machine::Digest;
+use drey_machine::entry::EntryBuilder;
+use drey_types::limits::SCRUB_PART_BYTES_MAX;
+use drey_types::{LogIndex, NodeId, Term};
+
 use crate::output::{Event, Output};
 use crate::replica::scrub::Part;
 use crate::replica::{Replica, Turn};
 use crate::storage_jobs::job::StorageJob;
-use crate::types::{LogIndex, NodeId, Term};
 use crate::wire::envelope::Body;
 
 /// How long a leader waits for hashes, in election timeouts. A replica first has to apply the

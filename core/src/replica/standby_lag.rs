@@ -6,10 +6,11 @@
 
 use std::collections::VecDeque;
 
-use crate::mutation::ExtraMutation;
+use drey_types::LogIndex;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::system::Members;
+
 use crate::replica::{Replica, Turn};
-use crate::system::Members;
-use crate::types::LogIndex;
 
 const PROBE_EVERY_MS: u64 = 1_000;
 const PROBES_MAX: usize = 32;
@@ -50,9 +51,8 @@ impl StandbyLag {
     }
 
     fn reach(&mut self, applied: LogIndex) {
-        let is_reached = |probe: &Probe| {
-            probe.index.is_some_and(|index| index <= applied) || ExtraMutation::LagIgnoresAnswers.is_on()
-        };
+        let is_reached =
+            |probe: &Probe| probe.index.is_some_and(|index| index <= applied) || is_on(Mutation::LagIgnoresAnswers);
         if let Some(newest) = self.probes.iter().rposition(is_reached) {
             self.complete_until_ms = self.probes.drain(..=newest).next_back().map(|probe| probe.asked_ms);
         }
@@ -63,7 +63,7 @@ impl Replica {
     /// Renews the lag, while this member or one of the group's voters is outside of the primary region. Called once per tick.
     pub(crate) fn measure_standby_lag(&mut self, members: &Members, turn: &Turn) {
         let is_standby = |id| members.is_standby(id);
-        if ExtraMutation::LeaderNeedsStandby.is_on()
+        if is_on(Mutation::LeaderNeedsStandby)
             && self.raft.is_leader()
             && members.iter().any(|it| is_standby(it.id) && self.reachability.is_silent(it.id, &turn.config.timing))
         {

@@ -1,7 +1,10 @@
 //! How a replica starts: from what the disk has of its group, or from nothing.
 
+use drey_machine::apply::AppliedClock;
+use drey_types::limits::ENTRY_BYTES_MAX;
+use drey_types::{GroupId, LogIndex, Term, Tick};
+
 use crate::config::Config;
-use crate::limits::ENTRY_BYTES_MAX;
 use crate::log::{GroupLog, HardState, LogWriter};
 use crate::raft::{Configuration, RaftConfig, RaftNode, highest_term};
 use crate::replica::apply::StoreProgress;
@@ -19,8 +22,7 @@ use crate::replica::scrub::Scrub;
 use crate::replica::snapshot::Snapshots;
 use crate::replica::snapshot::replacement::StateHealth;
 use crate::replica::{INITIAL_LOG_POSITION, Replica};
-use crate::storage_jobs::{AppliedClock, SnapshotMeta, Staged};
-use crate::types::{GroupId, LogIndex, Term, Tick};
+use crate::storage_jobs::{SnapshotMeta, Staged};
 
 /// The data of one group on a node's disk.
 #[derive(Default)]

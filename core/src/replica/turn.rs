@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use drey_types::disk_space::DiskSpaces;
+use drey_types::{GroupId, NodeId, Tick, Ticket};
 
 use crate::config::Config;
-use crate::disk_space::DiskSpaces;
 use crate::log::LogWriter;
 use crate::output::{Output, ReadRound};
 use crate::raft::LeaderRank;
@@ -14,7 +15,6 @@ use crate::replica::backlog::Backlog;
 use crate::replica::proposals::Answer;
 use crate::replica::read_index::ReadForLeader;
 use crate::replica::snapshot::pacing::Transfers;
-use crate::types::{GroupId, NodeId, Tick, Ticket};
 
 pub(crate) struct Turn<'a> {
     pub now: Tick,

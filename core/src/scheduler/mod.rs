@@ -5,7 +5,6 @@
 //! - [`queue`] has the expensive writes that a leader has not accepted yet, and [`window`] those in flight;
 //! - [`storage`] orders the jobs of a shard's store.
 
-pub mod cost;
 pub(crate) mod pace;
 pub(crate) mod queue;
 pub mod storage;

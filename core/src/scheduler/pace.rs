@@ -4,7 +4,7 @@
 //! that the leader has accepted before it. So the leader accepts a [bulky](super::cost::Cost::is_bulky) write only
 //! while the uncommitted entries need a few ticks at the recent rate. Further ones wait in the [queue](super::queue).
 
-use crate::knobs::Knob;
+use drey_types::knobs::Knob;
 
 /// The ticks whose commits show the rate, including the current one.
 const TICKS: usize = 4;

@@ -10,12 +10,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::error::Error;
-use crate::name::BucketName;
-use crate::operation::{BatchOp, Command, Owner, WriteId};
-use crate::scheduler::cost::Cost;
-use crate::types::RequestId;
+use drey_types::RequestId;
+use drey_types::error::Error;
+use drey_types::name::BucketName;
+use drey_types::operation::cost::Cost;
+use drey_types::operation::{BatchOp, Command, Owner, WriteId};
 
 /// The memory that a waiting write takes besides its encoded bytes.
 const OVERHEAD_BYTES: usize = 128;

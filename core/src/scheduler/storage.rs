@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+use drey_machine::entry::{is_long, is_piece};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{GroupId, Ticket};
+
 use crate::copies::ChunkStart;
-use crate::machine::entry::{is_long, is_piece};
-use crate::mutation::ExtraMutation;
 use crate::storage_jobs::Preparation;
 use crate::storage_jobs::job::StorageJob;
-use crate::types::{GroupId, Ticket};
 
 /// The estimated time of all jobs in a turn up to which the shard does them. A handover wakes two threads.
 const INLINE_US_MAX: usize = 300;
@@ -113,7 +114,7 @@ impl StorageSchedule {
     /// A request such as the read of a snapshot depends on the jobs of a group that it does not name. So it is a
     /// barrier: it stays behind all earlier requests, and only requests that may overtake a long job can pass it.
     fn sort_by_time_taken(&mut self) {
-        if ExtraMutation::JobsOfGroupReordered.is_on() {
+        if is_on(Mutation::JobsOfGroupReordered) {
             self.waiting.make_contiguous().split_mut(StorageRequest::is_barrier).for_each(<[_]>::reverse);
         }
         // A request's rank is a group's time. The ranks of one group's jobs never fall, and the sort is stable.
@@ -152,7 +153,7 @@ impl StorageRequest {
     fn may_overtake(&self) -> bool {
         match self {
             // If a persist had to wait, the log would keep all entries of the groups that continue, without a limit.
-            StorageRequest::Job(StorageJob::Persist) => !ExtraMutation::PersistWaitsForLongJob.is_on(),
+            StorageRequest::Job(StorageJob::Persist) => !is_on(Mutation::PersistWaitsForLongJob),
             StorageRequest::Job(job) => job.can_run_in_pause() && !self.has_entry(is_long),
             StorageRequest::Publish => true,
             StorageRequest::LongJob(_) | StorageRequest::Prepare(_) | StorageRequest::Seek(..) => false,

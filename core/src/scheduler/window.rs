@@ -6,9 +6,10 @@
 
 use std::collections::VecDeque;
 
-use crate::knobs::Knob;
+use drey_types::LogIndex;
+use drey_types::knobs::Knob;
+
 use crate::replica::proposals::Waiter;
-use crate::types::LogIndex;
 
 const WINDOW_MAX: usize = 64;
 /// A write is slow if it is applied so long after its commit. Other groups can be the cause.

@@ -2,14 +2,15 @@
 //! gives them out.
 
 use bytes::Bytes;
+use drey_machine::apply::Committed;
+use drey_machine::entry::stamp_of;
+use drey_machine::entry::{Position, wall_time_ms};
+use drey_types::{GroupId, LogIndex, Term, Tick};
 
 use crate::log::LogEntry;
-use crate::machine::entry::stamp_of;
 use crate::replica::Replica;
 use crate::shard::Shard;
-use crate::shipping::{Position, Tail, wall_time_ms};
-use crate::storage_jobs::Committed;
-use crate::types::{GroupId, LogIndex, Term, Tick};
+use crate::shipping::Tail;
 
 /// How many entries are taken from the log at a time.
 const ENTRIES_PER_STEP: u64 = 256;

@@ -1,12 +1,13 @@
 //! The results of storage jobs.
 
-use crate::operation::Reply;
+use drey_types::operation::Reply;
+use drey_types::store::StoreError;
+use drey_types::{RequestId, Tick};
+
 use crate::output::{Event, Output};
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
 use crate::storage_jobs::job::StorageDone;
-use crate::store::StoreError;
-use crate::types::{RequestId, Tick};
 
 impl Shard {
     /// Passes the result of a storage job on to the replica or the part of the shard that it is

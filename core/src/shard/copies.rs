@@ -1,10 +1,11 @@
 //! A shard's side of [copies](crate::copies): the results of the spool, the share of the rate, and
 //! the status.
 
+use drey_types::{NodeId, Tick};
+
 use crate::copies::{CopyMessage, CopyStatus, SpoolDone, SpoolJob};
 use crate::output::{Effects, Output};
 use crate::shard::Shard;
-use crate::types::{NodeId, Tick};
 use crate::wire::Notice;
 
 impl Shard {

@@ -1,10 +1,11 @@
 //! Transfers leadership and informs leaders when the disk space of this node is low.
 
-use crate::disk_space::{DiskSpace, DiskSpaceLevel, IndexMemory};
-use crate::mutation::{Mutation, is_on};
+use drey_types::Tick;
+use drey_types::disk_space::{DiskSpace, DiskSpaceLevel, IndexMemory};
+use drey_types::mutation::{Mutation, is_on};
+
 use crate::output::{Event, Output};
 use crate::shard::Shard;
-use crate::types::Tick;
 use crate::wire::envelope::{Body, Envelope};
 
 /// How many ticks a new leader waits before it transfers its leadership. By then, the other members

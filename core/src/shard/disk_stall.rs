@@ -1,10 +1,11 @@
 //! Notices when the disk of a shard's log stalls. A stalled disk reports no error. Only the time
 //! that a sync takes shows it.
 
+use drey_types::Tick;
+
 use crate::config::Timing;
 use crate::output::{Event, Output};
 use crate::shard::Shard;
-use crate::types::Tick;
 
 /// How long the log's disk takes to sync.
 #[derive(Debug, Default)]

@@ -3,20 +3,21 @@
 use std::mem;
 use std::sync::Arc;
 
-use crate::disk_space::Verdict;
-use crate::error::Error;
-use crate::limits::REQUESTS_PENDING_MAX;
-use crate::mutation::{Mutation, is_on};
-use crate::operation::{Command, Operation, ReadOp, Reply, Request, WriteId};
+use drey_types::disk_space::Verdict;
+use drey_types::error::Error;
+use drey_types::format::FORMAT_WITH_BOUNDS;
+use drey_types::limits::REQUESTS_PENDING_MAX;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::operation::cost::Cost;
+use drey_types::operation::{Command, Operation, ReadOp, Reply, Request, WriteId};
+use drey_types::{GroupId, NodeId, RequestId, Tick};
+
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
-use crate::scheduler::cost::Cost;
 use crate::shard::Shard;
 use crate::shard::execution::Work;
 use crate::shard::requests::{Forwarder, Pending, Stage};
-use crate::types::{GroupId, NodeId, RequestId, Tick};
 use crate::wire::envelope::{Body, Envelope};
-use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 impl Shard {
     /// Takes a request of this node.

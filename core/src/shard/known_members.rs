@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
-use crate::mutation::{Mutation, is_on};
-use crate::system::Members;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::system::Members;
 
 /// How long a peer may know more changes than an up-to-date state, in milliseconds. The time adds
 /// up: each write leaves the state behind for a moment, and must not start the wait again.
@@ -92,7 +92,7 @@ impl KnownMembers {
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::system::Founder;
+    use drey_types::system::Founder;
 
     /// The members after this number of changes.
     fn members(changes: u64) -> Arc<Members> {

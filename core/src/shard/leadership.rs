@@ -5,15 +5,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::disk_space::DiskSpaceLevel;
-use crate::error::Error;
+use drey_types::disk_space::DiskSpaceLevel;
+use drey_types::error::Error;
+use drey_types::operation::{GroupStatus, Reply};
+use drey_types::{GroupId, NodeId, Tick};
+
 use crate::leader_balance::{self, BALANCE_EVERY_MS, LeadershipOffer, LedGroup, SlowDisk};
-use crate::operation::{GroupStatus, Reply};
 use crate::output::Output;
 use crate::raft::LeaderRank;
 use crate::replica::Replica;
 use crate::shard::Shard;
-use crate::types::{GroupId, NodeId, Tick};
 use crate::wire::envelope::{Body, Envelope};
 
 /// The memory of a shard for balancing leaders.

@@ -15,17 +15,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::budget::Budget;
+use drey_types::budget::Budget;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{GroupId, LogIndex, Tick};
+
 use crate::config::LogLimits;
 use crate::log::retention::{Plan, Span, plan};
 use crate::log::{LogWriter, Record};
-use crate::mutation::{Mutation, is_on};
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
 use crate::shard::Shard;
 use crate::shard::replicas::Replicas;
 use crate::storage_jobs::job::StorageJob;
-use crate::types::{GroupId, LogIndex, Tick};
 
 /// The time until the next try if most of the log is still needed. A try may persist the store.
 const TRY_AGAIN_MS: u64 = 500;

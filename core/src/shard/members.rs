@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::operation::Command;
+use drey_types::Tick;
+use drey_types::operation::Command;
+use drey_types::placement::SYSTEM_GROUP;
+use drey_types::system::Members;
+
 use crate::output::Output;
-use crate::placement::SYSTEM_GROUP;
 use crate::replica::Replica;
 use crate::shard::Shard;
-use crate::system::Members;
-use crate::types::Tick;
 use crate::wire::envelope::{Body, Envelope};
 
 impl Shard {

@@ -52,11 +52,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drey_types::budget::Budget;
+use drey_types::disk_space::DiskSpaces;
+use drey_types::error::Error;
+use drey_types::system::Members;
+use drey_types::{GroupId, NodeId, RequestId, Tick, Ticket};
 
-use crate::budget::Budget;
 use crate::config::Config;
-use crate::disk_space::DiskSpaces;
-use crate::error::Error;
 use crate::input::Input;
 use crate::log::LogWriter;
 use crate::output::{Event, Output, ReadRound};
@@ -73,8 +75,6 @@ use crate::shard::log_retention::Retention;
 use crate::shard::replicas::Replicas;
 use crate::shard::requests::{Pending, Requests, Stage};
 use crate::shard::system_leader::SystemLeader;
-use crate::system::Members;
-use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 
 /// One executor's part of a node: the replicas of its groups.
 pub struct Shard {
@@ -96,7 +96,7 @@ pub struct Shard {
     queues: BTreeMap<GroupId, Queue>,
     retries: retries::Retries,
     execution: execution::Execution,
-    /// Writes are refused: see [`crate::operation::Operation::PauseWrites`].
+    /// Writes are refused: see [`drey_types::operation::Operation::PauseWrites`].
     writes_paused: bool,
     /// The number of open views of the store, and of scans that were refused one.
     views: (u64, u64),

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::error::Error;
+use drey_types::error::Error;
+use drey_types::placement::SYSTEM_GROUP;
+use drey_types::{NodeId, Tick};
+
 use crate::output::{Event, Output};
-use crate::placement::SYSTEM_GROUP;
 use crate::replica::proposals::Waiter;
 use crate::replica::scrub::Part;
 use crate::shard::Shard;
 use crate::shard::requests::{Forwarder, Stage};
-use crate::types::{NodeId, Tick};
 use crate::wire::envelope::{Body, Envelope};
 
 impl Shard {

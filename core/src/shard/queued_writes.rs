@@ -1,14 +1,15 @@
 //! Puts expensive and bulky writes into the [queue](crate::scheduler::queue) of their group, and takes them out in their turn.
 
-use crate::error::Error;
-use crate::operation::Command;
+use drey_types::error::Error;
+use drey_types::operation::Command;
+use drey_types::operation::cost::Cost;
+use drey_types::{GroupId, RequestId, Tick};
+
 use crate::output::Output;
 use crate::replica::proposals::Waiter;
-use crate::scheduler::cost::Cost;
 use crate::scheduler::queue::Queued;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
-use crate::types::{GroupId, RequestId, Tick};
 
 impl Shard {
     /// Returns whether this node leads the group, and a new write must wait for the expensive ones before it.

@@ -10,42 +10,27 @@
 use std::mem;
 use std::ops::ControlFlow;
 
-use crate::error::Error;
-use crate::limits::WATCHES_WAITING_MAX;
-use crate::machine::expiry::due_reads::AwaitedExpiry;
-use crate::mutation::{Mutation, is_on};
-use crate::name::KeyRange;
-use crate::operation::{Page, ReadMode, ReadOp, Reply};
+use drey_types::error::Error;
+use drey_types::format::{
+    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_BUCKET_STATES, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS,
+    FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES,
+};
+use drey_types::limits::WATCHES_WAITING_MAX;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::name::KeyRange;
+use drey_types::operation::AwaitedExpiry;
+use drey_types::operation::{Page, ReadMode, ReadOp, Reply};
+use drey_types::placement::{SYSTEM_GROUP, group_of};
+use drey_types::{GroupId, NodeId, RequestId, Tick, Ticket};
+
 use crate::output::Output;
-use crate::placement::{SYSTEM_GROUP, group_of};
 use crate::replica::proposals::Waiter;
 use crate::replica::read_index::{ExpiringRead, Impatience, ReadForLeader, WaitingRead};
 use crate::shard::Shard;
 use crate::shard::requests::{Forwarder, Pending, Progress, Stage};
 use crate::storage_jobs::job::StorageJob;
-use crate::types::{GroupId, NodeId, RequestId, Tick, Ticket};
 use crate::wire::can_carry;
 use crate::wire::envelope::{Body, Envelope};
-use crate::wire::format::{
-    FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_BUCKET_STATES, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS,
-    FORMAT_WITH_HISTORY, FORMAT_WITH_KEYSPACES,
-};
-
-impl ReadOp {
-    /// The peer that has the view of this scan.
-    fn view_at(&self) -> Option<NodeId> {
-        match self {
-            ReadOp::ScanNext { view } | ReadOp::ScanEnd { view } => view.at,
-            _ => None,
-        }
-    }
-
-    /// Returns whether this read continues a scan. Its view does not change, so it needs no read
-    /// index.
-    pub(super) fn continues_scan(&self) -> bool {
-        matches!(self, ReadOp::ScanNext { .. } | ReadOp::ScanEnd { .. })
-    }
-}
 
 impl Shard {
     /// Takes a read of this node.

@@ -4,8 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
+use drey_types::GroupId;
+
 use crate::replica::{Replica, Turn};
-use crate::types::GroupId;
 
 /// Whoever can change a replica makes it active.
 pub(super) struct Replicas {

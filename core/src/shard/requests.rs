@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::operation::{Command, ReadOp};
-use crate::types::{GroupId, NodeId, RequestId, Version};
+use drey_types::operation::{Command, ReadOp};
+use drey_types::{GroupId, NodeId, RequestId, Version};
 
 /// An unanswered request.
 pub(super) struct Pending {

@@ -11,14 +11,15 @@
 use std::collections::BTreeMap;
 use std::mem;
 
-use crate::error::Error;
-use crate::name::BucketName;
-use crate::operation::{Command, ReadOp, Reply, Write};
-use crate::scheduler::cost::Cost;
+use drey_types::error::Error;
+use drey_types::name::BucketName;
+use drey_types::operation::cost::Cost;
+use drey_types::operation::{Command, ReadOp, Reply, Write};
+use drey_types::{GroupId, LogIndex, RequestId};
+
 use crate::scheduler::queue::Identity;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
-use crate::types::{GroupId, LogIndex, RequestId};
 
 /// The most sessions whose latest write is remembered. The retry of a forgotten one goes through the log.
 const SESSIONS_MAX: usize = 4_096;

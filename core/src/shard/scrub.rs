@@ -1,8 +1,9 @@
 //! Decides which of a shard's groups is scrubbed next.
 
+use drey_types::Tick;
+
 use crate::output::Output;
 use crate::shard::Shard;
-use crate::types::Tick;
 
 impl Shard {
     /// Lets leaders compare their replicas: one group at a time, because scrubbing is never urgent.

@@ -4,14 +4,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use drey_machine::Machine;
+use drey_machine::apply::AppliedClock;
+use drey_types::disk_space::DiskSpaces;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::placement::{all_groups, shard_of};
+use drey_types::store::{Store, StoreError};
+use drey_types::system::Members;
+use drey_types::{GroupId, Tick};
 use thiserror::Error;
 
 use crate::config::Config;
-use crate::disk_space::DiskSpaces;
 use crate::log::{GroupLog, LogWriter, RecoveredLog};
-use crate::machine::Machine;
-use crate::mutation::{Mutation, is_on};
-use crate::placement::{all_groups, shard_of};
 use crate::raft::Configuration;
 use crate::replica::backlog::Backlog;
 use crate::replica::snapshot::pacing::Transfers;
@@ -25,10 +29,7 @@ use crate::shard::log_retention::Retention;
 use crate::shard::replicas::Replicas;
 use crate::shard::requests::Requests;
 use crate::shard::system_leader::SystemLeader;
-use crate::storage_jobs::{AppliedClock, SnapshotMeta, Staged, StorageWorker};
-use crate::store::{Store, StoreError};
-use crate::system::Members;
-use crate::types::{GroupId, Tick};
+use crate::storage_jobs::{SnapshotMeta, Staged, StorageWorker};
 
 /// The data of one shard that a node has found on its disk.
 #[derive(Debug, Default)]

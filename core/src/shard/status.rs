@@ -1,14 +1,15 @@
 //! The status of a shard, for operators, metrics and tests.
 
-use crate::limits::{REQUESTS_PENDING_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, VIEWS_MAX};
-use crate::operation::{GroupStatus, LimitStatus, ShardStatus};
-use crate::placement::SYSTEM_GROUP;
+use drey_types::limits::{REQUESTS_PENDING_MAX, UNAPPLIED_BYTES_MAX, UNCOMMITTED_BYTES_MAX, VIEWS_MAX};
+use drey_types::operation::{GroupStatus, LimitStatus, ShardStatus};
+use drey_types::placement::SYSTEM_GROUP;
+use drey_types::{GroupId, LogIndex, NodeId, Term, Version};
+
 use crate::raft::Configuration;
 use crate::replica::Replica;
 use crate::replica::readiness::ReplicaReadiness;
 use crate::replica::report::ReplicaReport;
 use crate::shard::Shard;
-use crate::types::{GroupId, LogIndex, NodeId, Term, Version};
 
 impl Shard {
     /// Returns whether this shard still has something to do before the node stops: it leads other

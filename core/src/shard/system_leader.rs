@@ -3,18 +3,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::error::Error;
-use crate::operation::{Command, Write};
+use drey_types::error::Error;
+use drey_types::format::{FORMAT, FORMAT_OLDEST};
+use drey_types::operation::cost::Cost;
+use drey_types::operation::{Command, Write};
+use drey_types::placement::SYSTEM_GROUP;
+use drey_types::system::{SystemWrite, format_upgrade, preflight, votes};
+use drey_types::{Incarnation, NodeId, Tick};
+
+use crate::membership::pending_members;
+use crate::membership::pending_members::PendingMembers;
 use crate::output::{Event, Output};
-use crate::placement::SYSTEM_GROUP;
 use crate::replica::Replica;
 use crate::replica::proposals::Waiter;
-use crate::scheduler::cost::Cost;
 use crate::shard::Shard;
-use crate::system::pending_members::{self, PendingMembers};
-use crate::system::{SystemWrite, format_upgrade, preflight, votes};
-use crate::types::{Incarnation, NodeId, Tick};
-use crate::wire::format::{FORMAT, FORMAT_OLDEST};
 
 /// How long the system group's leader waits before it proposes the same change of the members
 /// again.

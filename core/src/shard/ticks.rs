@@ -1,12 +1,13 @@
 //! Time in a shard: ticks, the tasks that follow them, and turns between ticks.
 
-use crate::error::Error;
+use drey_types::Tick;
+use drey_types::error::Error;
+
 use crate::output::Output;
 use crate::raft::highest_term;
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
-use crate::types::Tick;
 
 const NEEDS_NEWER_FORMAT: &str = "this needs a newer data format, which the cluster uses once all members are \
                                   reachable and can read it: `drey cluster` shows what is missing";

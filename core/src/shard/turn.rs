@@ -2,18 +2,19 @@
 
 use std::collections::VecDeque;
 
+use drey_machine::executor::{FinishedRound, Message, Task};
+use drey_types::disk_space::IndexMemory;
+use drey_types::error::Error;
+use drey_types::limits::REQUESTS_PENDING_MAX;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::operation::Request;
+use drey_types::{NodeId, RequestId, Tick};
+
 use crate::copies::{CopyMessage, SpoolDone};
-use crate::disk_space::IndexMemory;
-use crate::error::Error;
-use crate::executor::{FinishedRound, Message, Task};
 use crate::input::Input;
-use crate::limits::REQUESTS_PENDING_MAX;
-use crate::mutation::{Mutation, is_on};
-use crate::operation::Request;
 use crate::output::{Effects, Output};
 use crate::shard::Shard;
 use crate::shard::execution::TaskInput;
-use crate::types::{NodeId, RequestId, Tick};
 use crate::wire::Notice;
 
 /// The inputs for the next turn. Only requests are limited. The number of completions is limited by
@@ -41,7 +42,7 @@ impl Inbox {
         Ok(())
     }
 
-    /// Adds a [task](crate::executor), which counts as a request.
+    /// Adds a [task](drey_machine::executor), which counts as a request.
     pub fn task(&mut self, id: RequestId, deadline_ms: u64, task: Task) -> Result<(), Error> {
         self.count_request()?;
         self.of_tasks.push(TaskInput::Task { id, deadline_ms, task });

@@ -4,12 +4,13 @@
 //! a watcher of a key that seldom changes can continue elsewhere, without the changes since the
 //! last one.
 
-use crate::error::Error;
-use crate::operation::{ChangesRead, ReadOp, Reply};
+use drey_types::error::Error;
+use drey_types::operation::{ChangesRead, ReadOp, Reply};
+use drey_types::{GroupId, RequestId, Version};
+
 use crate::replica::proposals::Waiter;
 use crate::shard::Shard;
 use crate::shard::requests::{Pending, Progress, Stage};
-use crate::types::{GroupId, RequestId, Version};
 
 impl Shard {
     /// The store has no change for a read. It waits now.

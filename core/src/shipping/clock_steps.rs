@@ -10,12 +10,14 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use drey_machine::entry::wall_time_ms;
+use drey_machine::entry::{Stamp, stamp_of};
+use drey_types::LogIndex;
+use drey_types::mutation::{Mutation, is_on};
+
 use super::names::{BaseName, Content, ObjectName, SegmentName};
-use super::{Inventory, ObjectError, Objects, Plan, Unreachable, Until, if_readable, segment, wall_time_ms};
-use crate::machine::entry::{Stamp, stamp_of};
-use crate::mutation::ExtraMutation;
+use super::{Inventory, ObjectError, Objects, Plan, Unreachable, Until, if_readable, segment};
 use crate::storage_jobs::stamp_in_first_chunk;
-use crate::types::LogIndex;
 
 /// A smaller change of the offset is an error of its measurement.
 const STEP_MS_MIN: i64 = 1_000;
@@ -91,7 +93,7 @@ impl Inventory {
     fn step_since(&self, objects: &dyn Objects, id: u64) -> Result<Option<ClockStep>, ObjectError> {
         let has_base = |id: &u64| self.timelines[id].complete_bases().next().is_some();
         let newest = self.timelines.keys().copied().rfind(has_base);
-        let Some(newest) = newest.filter(|newest| *newest != id && !ExtraMutation::ClockStepsIgnored.is_on()) else {
+        let Some(newest) = newest.filter(|newest| *newest != id && !is_on(Mutation::ClockStepsIgnored)) else {
             return Ok(None);
         };
         let last_stamp = |id: u64| -> Result<Option<Stamp>, ObjectError> {
@@ -132,7 +134,7 @@ impl Inventory {
 
     /// Returns None if the samples of a timeline have no step, or are all later.
     fn locate_among(&self, mut samples: Vec<Sample>, id: u64, time_ms: u64) -> Option<Result<Located, Unreachable>> {
-        if samples.iter().all(|sample| sample.step_ms == 0) || ExtraMutation::ClockStepsIgnored.is_on() {
+        if samples.iter().all(|sample| sample.step_ms == 0) || is_on(Mutation::ClockStepsIgnored) {
             return None;
         }
         undo_excursions(&mut samples);

@@ -1,8 +1,9 @@
 //! The times that the status of a backup calls restorable.
 
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::placement::SYSTEM_GROUP;
+
 use super::{Progress, Span};
-use crate::mutation::ExtraMutation;
-use crate::placement::SYSTEM_GROUP;
 
 /// The times to which all buckets can be restored, even if the cluster is lost now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,8 +23,7 @@ impl Coverage {
     /// idle group had no further write.
     pub fn of(groups: &[Progress], saved_ms: Option<u64>) -> Coverage {
         let heard_ms = groups.iter().map(Progress::complete_ms).min().flatten();
-        let complete_ms =
-            if ExtraMutation::UnsavedProgressPromised.is_on() { heard_ms } else { heard_ms.min(saved_ms) };
+        let complete_ms = if is_on(Mutation::UnsavedProgressPromised) { heard_ms } else { heard_ms.min(saved_ms) };
         let with_buckets = groups.iter().filter(|group| group.group != SYSTEM_GROUP);
         let mut gaps: Vec<Span> = with_buckets.flat_map(|group| group.gaps.iter().copied()).collect();
         Span::merge(&mut gaps);

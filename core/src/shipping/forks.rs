@@ -12,11 +12,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
+use drey_types::Term;
+use drey_types::codec::{Codec, Cursor, codec};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::system::Destination;
 
-use super::{Destination, Manifest, ObjectError, Objects, if_readable};
-use crate::codec::{Codec, Cursor, codec};
-use crate::mutation::ExtraMutation;
-use crate::types::Term;
+use super::{Manifest, ObjectError, Objects, if_readable};
 
 const ORIGIN_NAME: &str = "origin";
 /// The most forks of one backup.
@@ -190,7 +191,7 @@ impl Forks {
                 && manifest.written_ms < origin.began_ms.saturating_add(origin.keep_ms.max(OUTDATED_MS_MIN))
         });
         let is_obvious = !lacks_writes && self.heads().filter(|(fork, _)| *fork != last).all(is_outlived);
-        (is_obvious || ExtraMutation::CopyRestoredByDefault.is_on()).then_some(last)
+        (is_obvious || is_on(Mutation::CopyRestoredByDefault)).then_some(last)
     }
 
     /// Returns how far back the objects of a fork are needed by clusters that another writer has displaced from it.

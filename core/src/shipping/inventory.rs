@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use drey_machine::entry::Position;
+
 use super::names::{BaseName, Content, ObjectName, SegmentName};
 use super::progress::Tip;
-use super::{GroupFolder, ObjectError, Objects, Position, Reach};
+use super::{GroupFolder, ObjectError, Objects, Reach};
 
 /// The objects of a group.
 #[derive(Clone, Debug)]

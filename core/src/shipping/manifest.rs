@@ -9,12 +9,13 @@
 //! Later versions can append fields. Neither has data of users.
 
 use bytes::Bytes;
+use drey_machine::entry::Position;
+use drey_types::codec::{Codec, Cursor, DecodeError, codec};
+use drey_types::placement::{SYSTEM_GROUP, all_groups};
+use drey_types::system::BackupState;
+use drey_types::{GroupId, Term};
 
-use super::{ObjectError, Objects, Origin, Position, Progress, if_readable};
-use crate::codec::{Codec, Cursor, DecodeError, codec};
-use crate::placement::{SYSTEM_GROUP, all_groups};
-use crate::system::BackupState;
-use crate::types::{GroupId, Term};
+use super::{ObjectError, Objects, Origin, Progress, if_readable};
 
 const FOLDER: &str = "manifests";
 const FORMAT: u8 = 2;
@@ -108,7 +109,7 @@ impl Manifest {
                 let interval_ms = BackupState::default().interval_ms;
                 Ok(Manifest { term: system.term, epoch: system.epoch, position, interval_ms, ..read })
             }
-            _ => Err(DecodeError("unknown format")),
+            _ => Err(DecodeError::UnknownFormat("unknown format of a manifest")),
         }
     }
 

@@ -6,11 +6,11 @@
 //! Versions before format 18 know only the list, and ignore one of that length.
 
 use bytes::Bytes;
+use drey_types::codec::{Codec, DecodeError, codec};
+use drey_types::{GroupId, Term};
 
 use super::Progress;
 use super::progress::Tip;
-use crate::codec::{Codec, DecodeError, codec};
-use crate::types::{GroupId, Term};
 
 const MARK: [u8; 4] = u32::MAX.to_le_bytes();
 

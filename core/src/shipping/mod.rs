@@ -58,48 +58,6 @@ pub use replay::{Replay, ReplayError, Until, is_base_before};
 pub use segment::Segment;
 pub use shipper::{Base, Leader, Shipped, Shipper, Tail};
 
-use crate::codec::codec;
-use crate::machine::entry::Stamp;
-use crate::system::BackupSetting;
-use crate::types::{LogIndex, Term};
-
-/// Where and how a cluster backs itself up.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Destination {
-    /// What the operator has asked for.
-    pub setting: BackupSetting,
-    /// How often the leaders ship new writes.
-    pub interval_ms: u64,
-    /// The fork that the cluster writes.
-    pub fork: u32,
-}
-
-impl Destination {
-    /// Returns a number that identifies the place and the fork.
-    pub fn hash(&self) -> u64 {
-        self.setting.place_hash().wrapping_add(self.fork.into())
-    }
-}
-
-/// A place in a group's log.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Position {
-    /// The index of an entry.
-    pub index: LogIndex,
-    /// Its term.
-    pub term: Term,
-    /// The wall time of the last entry with a stamp, up to this one. 0: there is none.
-    pub time_ms: u64,
-}
-
-codec! { struct LogIndex { 0 } }
-codec! { struct Position { index, term, time_ms } }
-
-/// Returns the wall time of a stamp. It is never too early, so a restore has no write from after its time.
-pub(crate) fn wall_time_ms(stamp: Stamp) -> u64 {
-    stamp.clock_ms.saturating_add_signed(stamp.walls_ahead_ms)
-}
-
 /// The objects of one cluster. A name is a path with slashes. An object appears whole or not at all.
 pub trait Objects {
     /// Writes an object. After an error, it may exist, or appear later.

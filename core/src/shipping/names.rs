@@ -10,9 +10,9 @@
 
 use std::fmt;
 
-use super::Position;
-use crate::limits::GROUPS_MAX;
-use crate::types::{GroupId, LogIndex, Term};
+use drey_machine::entry::Position;
+use drey_types::limits::GROUPS_MAX;
+use drey_types::{GroupId, LogIndex, Term};
 
 /// Returns whether an object is a segment or a part of a base. Those never change, and only they are encrypted.
 pub fn has_user_data(name: &str) -> bool {

@@ -1,10 +1,12 @@
 //! Decides which objects a restore reads, and which times it can reach.
 
+use drey_machine::entry::Position;
+use drey_types::codec::codec;
+use drey_types::mutation::{Mutation, is_on};
+
+use super::Inventory;
 use super::inventory::Timeline;
 use super::names::{BaseName, Content, SegmentName};
-use super::{Inventory, Position};
-use crate::codec::codec;
-use crate::mutation::ExtraMutation;
 
 /// A plan looks behind so many bases that do not lead to its time. Each look walks through the segments.
 const ABANDONED_BASES_MAX: usize = 8;
@@ -187,7 +189,7 @@ impl Inventory {
         // After a rollback, a position with a lower term belongs to the abandoned history.
         let has_tip = |Position { index, term, .. }| index <= at.index && term <= at.term;
         let reach =
-            self.reach(id).filter(|reach| has_tip(reach.tip.position) || ExtraMutation::MissingSegmentIgnored.is_on());
+            self.reach(id).filter(|reach| has_tip(reach.tip.position) || is_on(Mutation::MissingSegmentIgnored));
         at.time_ms.max(reach.map_or(0, |reach| reach.until_ms))
     }
 

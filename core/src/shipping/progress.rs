@@ -1,9 +1,11 @@
 //! How far the backup of a group has come. Its leader tells the other members, so that they keep the entries
 //! after that, and can continue.
 
-use super::{Position, Span, Wanted};
-use crate::codec::codec;
-use crate::types::{GroupId, LogIndex, Term};
+use drey_machine::entry::Position;
+use drey_types::codec::codec;
+use drey_types::{GroupId, LogIndex, Term};
+
+use super::{Span, Wanted};
 
 /// How many timelines and gaps a [`Progress`] remembers.
 const TIMELINES_KEPT: usize = 8;
@@ -59,7 +61,6 @@ pub struct Reach {
     pub until_ms: u64,
 }
 
-codec! { struct GroupId { 0 } }
 codec! { struct Tip { timeline, position } }
 codec! { struct ShippedBase { written_ms, bytes, keys } }
 codec! { struct Reach { tip, until_ms } }

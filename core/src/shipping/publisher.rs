@@ -6,12 +6,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use drey_machine::entry::Position;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::system::Destination;
+use drey_types::{GroupId, Term};
+
 use super::{
-    Destination, ForkCause, Forks, InFork, Leader, Manifest, ObjectError, Objects, Origin, Position, Progress,
-    Published, Tail, if_readable,
+    ForkCause, Forks, InFork, Leader, Manifest, ObjectError, Objects, Origin, Progress, Published, Tail, if_readable,
 };
-use crate::mutation::ExtraMutation;
-use crate::types::{GroupId, Term};
 
 /// How much later than its interval the manifest of a running writer can be.
 const WATCH_MARGIN_MS: u64 = 3_000;
@@ -157,13 +159,13 @@ impl Publisher {
         // The groups are checked only once, because that can wait for their elections.
         let is_outdated = matches!(tail, Tail::Diverged(_))
             || found.term > writer.term
-            || (found.term < writer.term && ExtraMutation::PredecessorTakenForRival.is_on())
+            || (found.term < writer.term && is_on(Mutation::PredecessorTakenForRival))
             || (is_cold && self.watched.is_none() && found.groups.iter().any(|saved| writer.lacks(saved)));
         // A cluster that has not moved as a whole can only tell from its log whether a stranger is a former member.
         let is_unknown = is_elsewhere && !is_cold && matches!(tail, Tail::Truncated(_));
         let is_recovered = found.epoch != writer.leader.epoch();
         let may_run = is_cold && !found.is_last;
-        let cause = if ExtraMutation::SecondWriterIgnored.is_on() {
+        let cause = if is_on(Mutation::SecondWriterIgnored) {
             return Ok(Some(found));
         } else if is_recovered && !writer.is_copy {
             ForkCause::Recovered
@@ -213,7 +215,7 @@ impl Publisher {
             // A former leader names an entry that it has applied, so this one has it, too.
             && !matches!(writer.leader.tail(Some(found.position), 0), Some(Tail::Diverged(_)))
             && self.late_terms.insert(found.term);
-        match is_late || ExtraMutation::SecondWriterIgnored.is_on() {
+        match is_late || is_on(Mutation::SecondWriterIgnored) {
             true => Ok(()),
             false => Err(ObjectError::MustFork(ForkCause::SecondWriter)),
         }

@@ -3,20 +3,22 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drey_machine::Machine;
+use drey_machine::apply::Committed;
+use drey_machine::archive::Writer;
+use drey_machine::entry::{Position, wall_time_ms};
+use drey_machine::entry::{Stamp, stamp_of};
+use drey_types::name::BucketName;
+use drey_types::operation::bucket_state::BucketState;
+use drey_types::operation::{ReadOp, Reply};
+use drey_types::store::{Store, StoreError};
+use drey_types::{GroupId, LogIndex, NodeId, Ticket, Version};
 use thiserror::Error;
 
 use super::names::{Content, ObjectName, SegmentName};
-use super::{GroupFolder, ObjectError, Position, segment, wall_time_ms};
-use crate::archive::Writer;
-use crate::machine::Machine;
-use crate::machine::entry::{Stamp, stamp_of};
-use crate::name::BucketName;
-use crate::operation::bucket_state::BucketState;
-use crate::operation::{ReadOp, Reply};
+use super::{GroupFolder, ObjectError, segment};
 use crate::storage_jobs::job::{StorageDone, StorageJob};
-use crate::storage_jobs::{Committed, Origin, SnapshotMeta, StorageWorker, version_in_first_chunk};
-use crate::store::{Store, StoreError};
-use crate::types::{GroupId, LogIndex, NodeId, Ticket, Version};
+use crate::storage_jobs::{Origin, SnapshotMeta, StorageWorker, version_in_first_chunk};
 
 /// Where a replay stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -197,7 +199,7 @@ impl<S: Store> Replay<S> {
         }
     }
 
-    pub(crate) fn read(&mut self, read: ReadOp) -> Result<Reply, StoreError> {
+    pub fn read(&mut self, read: ReadOp) -> Result<Reply, StoreError> {
         // A read counts times to live from the state's own time at least. With no later one, it waits for no expiry.
         let (reads, clock_ms) = (vec![(Ticket(0), read)], 0);
         match self.perform(StorageJob::Read { group: self.group, reads, now_ms: 0, clock_ms })? {

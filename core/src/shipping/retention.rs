@@ -1,10 +1,11 @@
 //! Decides which objects can go. A base and its segments go only if a newer, complete base is older than the
 //! time to keep. So the last state always stays, however old it is.
 
+use drey_types::mutation::{Mutation, is_on};
+
 use super::Inventory;
 use super::inventory::Timeline;
 use super::names::Content;
-use crate::mutation::ExtraMutation;
 
 /// An unfinished base is abandoned if another one was begun so much later and is complete.
 const OVERTAKEN_MS: u64 = 600_000;
@@ -15,8 +16,7 @@ impl Inventory {
     /// Takes out the objects that no time since `keep_ms` ago needs, and returns their names. They are in an
     /// order in which an interrupted deletion leaves no hole.
     pub(super) fn remove_expired(&mut self, now_ms: u64, keep_ms: u64, current: u64) -> Vec<String> {
-        let earliest_ms =
-            if ExtraMutation::RetentionIgnoresKeep.is_on() { now_ms } else { now_ms.saturating_sub(keep_ms) };
+        let earliest_ms = if is_on(Mutation::RetentionIgnoresKeep) { now_ms } else { now_ms.saturating_sub(keep_ms) };
         // A base from a clock that was behind only seems old. The objects before it show that, unless they are
         // from a clock that was ahead.
         let is_kept = |time_ms: u64| earliest_ms < time_ms && time_ms <= now_ms.saturating_add(keep_ms);

@@ -7,14 +7,15 @@
 //! Numbers are little-endian. A change of the voters is an entry without commands.
 
 use bytes::{BufMut, Bytes};
+use drey_machine::apply::Committed;
+use drey_machine::entry::Position;
+use drey_types::codec::{Codec, Cursor, DecodeError};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{LogIndex, Term};
 
 use super::names::{Content, ObjectName, SegmentName};
 use super::progress::Tip;
-use super::{GroupFolder, ObjectError, Objects, Position, Tail, Wanted};
-use crate::codec::{Codec, Cursor, DecodeError};
-use crate::mutation::ExtraMutation;
-use crate::storage_jobs::Committed;
-use crate::types::{LogIndex, Term};
+use super::{GroupFolder, ObjectError, Objects, Tail, Wanted};
 
 const FORMAT: u8 = 1;
 
@@ -27,7 +28,7 @@ pub struct Segment {
 
 impl Segment {
     pub(super) fn new(folder: GroupFolder, after: Tip, last: Position, mut entries: Vec<Committed>) -> Segment {
-        if ExtraMutation::SegmentLosesCommands.is_on() {
+        if is_on(Mutation::SegmentLosesCommands) {
             entries.last_mut().into_iter().for_each(|entry| entry.commands.clear());
         }
         let content = Content::Segment(SegmentName { after: after.position, last });
@@ -57,7 +58,7 @@ impl Wanted {
 
 pub(super) fn encode(entries: &[Committed]) -> Bytes {
     let bytes: usize = entries.iter().map(|entry| entry.term.encoded_len() + entry.commands.encoded_len()).sum();
-    let mut out = Vec::with_capacity(1 + bytes + crate::codec::SPARE_BYTES);
+    let mut out = Vec::with_capacity(1 + bytes + drey_types::codec::SPARE_BYTES);
     out.put_u8(FORMAT);
     for entry in entries {
         entry.term.put(&mut out);
@@ -69,7 +70,7 @@ pub(super) fn encode(entries: &[Committed]) -> Bytes {
 pub(super) fn decode(name: SegmentName, bytes: Bytes) -> Result<Vec<Committed>, DecodeError> {
     let mut input = Cursor::new(bytes);
     if input.u8()? != FORMAT {
-        return Err(DecodeError("unknown format of a segment"));
+        return Err(DecodeError::UnknownFormat("unknown format of a segment"));
     }
     let mut entries = Vec::new();
     for index in (name.after.index.0 + 1..=name.last.index.0).map(LogIndex) {

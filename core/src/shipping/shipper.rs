@@ -4,16 +4,17 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use drey_machine::apply::Committed;
+use drey_machine::entry::Position;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::store::StoreError;
+use drey_types::system::Destination;
 
 use super::names::{BaseName, Content, ObjectName};
 use super::progress::{ShippedBase, Tip};
 use super::{
-    Destination, ForkCause, GroupFolder, Inventory, Manifest, ObjectError, Objects, Position, Progress, Reach, Segment,
-    Span, Wanted,
+    ForkCause, GroupFolder, Inventory, Manifest, ObjectError, Objects, Progress, Reach, Segment, Span, Wanted,
 };
-use crate::mutation::ExtraMutation;
-use crate::storage_jobs::Committed;
-use crate::store::StoreError;
 
 /// A segment counts as at least this size, because a restore needs a request for it.
 const SEGMENT_COST_BYTES_MIN: u64 = 16 << 10;
@@ -166,7 +167,7 @@ impl Shipper<'_> {
                 self.advance(before, |progress| progress.current = Some(Tip { position, ..tip }));
                 return Ok(Shipped::Partly);
             }
-            if !may_leave_gap || ExtraMutation::TruncatedLogNeverShipped.is_on() {
+            if !may_leave_gap || is_on(Mutation::TruncatedLogNeverShipped) {
                 return Ok(Shipped::Lacking(wanted));
             }
         }

@@ -4,12 +4,12 @@
 use std::sync::{Arc, PoisonError};
 
 use bytes::Bytes;
+use drey_types::store::{Store, StoreError};
+use drey_types::{GroupId, LogIndex, Ticket};
 
 use crate::copies::ChunkStart;
 use crate::storage_jobs::StorageWorker;
 use crate::storage_jobs::job::{StorageDone, StorageJob};
-use crate::store::{Store, StoreError};
-use crate::types::{GroupId, LogIndex, Ticket};
 
 /// The rest of a job. It can run on any thread, and its result may follow those of later jobs.
 pub struct BackgroundRead(Box<dyn FnOnce() -> Result<StorageDone, StoreError> + Send>);

@@ -6,10 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::budget::Budget;
-use crate::machine::Machine;
-use crate::operation::ReadOp;
-use crate::types::GroupId;
+use drey_machine::Machine;
+use drey_types::GroupId;
+use drey_types::budget::Budget;
+use drey_types::operation::ReadOp;
 
 const BYTES_DEFAULT: usize = 16 << 20;
 /// The whole budget has room for a smaller write, unless a test has made it tiny.

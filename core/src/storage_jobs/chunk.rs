@@ -11,15 +11,15 @@
 //! Numbers are little-endian. Records are sorted by key, across all chunks.
 
 use bytes::{BufMut, Bytes};
+use drey_machine::entry::Stamp;
+use drey_machine::keys::{KIND_HISTORY, SUFFIX_BYTES_MAX};
+use drey_machine::{History, Meta};
+use drey_types::codec::{Cursor, DecodeError};
+use drey_types::limits::{KEPT_REPLY_BYTES_MAX, MEMBER_BYTES_MAX};
+use drey_types::name::BucketName;
+use drey_types::{GroupId, LogIndex, Term, Version};
 
-use crate::codec::{Cursor, DecodeError};
-use crate::limits::{KEPT_REPLY_BYTES_MAX, MEMBER_BYTES_MAX};
-use crate::machine::entry::Stamp;
-use crate::machine::keys::{KIND_HISTORY, SUFFIX_BYTES_MAX};
-use crate::machine::{History, Meta};
-use crate::name::BucketName;
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{GroupId, LogIndex, Term, Version};
 
 const MAGIC: &[u8; 4] = b"DSNP";
 const FORMAT: u8 = 3;
@@ -89,15 +89,15 @@ pub(super) struct ChunkHeader {
 impl ChunkHeader {
     fn read(input: &mut Cursor) -> Result<ChunkHeader, DecodeError> {
         if input.take(MAGIC.len())? != MAGIC.as_slice() {
-            return Err(DecodeError("this is no chunk of a snapshot"));
+            return Err(DecodeError::Malformed("this is no chunk of a snapshot"));
         }
         if input.u8()? != FORMAT {
-            return Err(DecodeError("unknown format of a chunk"));
+            return Err(DecodeError::UnknownFormat("unknown format of a chunk"));
         }
         let last = match input.u8()? {
             0 => false,
             LAST => true,
-            _ => return Err(DecodeError("unknown flags")),
+            _ => return Err(DecodeError::Malformed("unknown flags")),
         };
         let group = GroupId(input.u32()?);
         let (applied, term) = (LogIndex(input.u64()?), Term(input.u64()?));
@@ -127,7 +127,7 @@ pub(crate) fn version_in_first_chunk(data: Bytes, bucket: &BucketName) -> Result
             return Ok(history.version());
         }
     }
-    chunk.meta.map(|meta| meta.version).ok_or(DecodeError("this is not the first chunk"))
+    chunk.meta.map(|meta| meta.version).ok_or(DecodeError::Malformed("this is not the first chunk"))
 }
 
 /// Returns the last stamp of a snapshot's state.
@@ -146,11 +146,11 @@ pub(super) struct Chunk {
 impl Chunk {
     pub(super) fn decode(data: Bytes) -> Result<Chunk, DecodeError> {
         let Some(body_len) = data.len().checked_sub(4) else {
-            return Err(DecodeError("the chunk ends too early"));
+            return Err(DecodeError::Malformed("the chunk ends too early"));
         };
         let body = data.slice(..body_len);
         if crc32c::crc32c(&body).to_le_bytes() != data[body_len..] {
-            return Err(DecodeError("the chunk's checksum is wrong"));
+            return Err(DecodeError::Malformed("the chunk's checksum is wrong"));
         }
         Chunk::of_body(body)
     }
@@ -179,12 +179,12 @@ impl Chunk {
         }
         let key_len = usize::from(self.records.u16()?);
         if key_len == 0 || key_len > SUFFIX_BYTES_MAX {
-            return Err(DecodeError("a record's key has a bad length"));
+            return Err(DecodeError::Malformed("a record's key has a bad length"));
         }
         let key = self.records.take(key_len)?;
         let value_len = self.records.u32()? as usize;
         if value_len > RECORD_VALUE_BYTES_MAX {
-            return Err(DecodeError("a record's value has a bad length"));
+            return Err(DecodeError::Malformed("a record's value has a bad length"));
         }
         Ok(Some((key, self.records.take(value_len)?)))
     }

@@ -17,21 +17,22 @@ use std::collections::VecDeque;
 use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
+use drey_machine::apply::Committed;
+use drey_machine::keys::{self, Generation, KIND_BUCKET, KIND_DATA, take_number};
+use drey_machine::{Bucket, Machine, StoredPages, ValueRecord, visit_parts};
+use drey_types::codec::Codec;
+use drey_types::codec::{Cursor, DecodeError};
+use drey_types::collection::Part;
+use drey_types::limits::{DIVERGENT_DATA_BYTES_MAX, EXPIRED_PER_STAMP};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::name::{BucketName, Key, KeyRange};
+use drey_types::operation::Entry;
+use drey_types::store::{Read, Store, StoreError, WriteSet};
+use drey_types::{GroupId, Version};
 
-use crate::codec::Codec;
-use crate::codec::{Cursor, DecodeError};
-use crate::collection::Part;
-use crate::limits::{DIVERGENT_DATA_BYTES_MAX, EXPIRED_PER_STAMP};
-use crate::machine::keys::{self, Generation, KIND_BUCKET, KIND_DATA, take_number};
-use crate::machine::{Bucket, Machine, StoredPages, ValueRecord, visit_parts};
-use crate::mutation::{Mutation, is_on};
-use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::Entry;
+use crate::storage_jobs::StorageWorker;
 use crate::storage_jobs::job::StorageDone;
 use crate::storage_jobs::staging::Staging;
-use crate::storage_jobs::{Committed, StorageWorker};
-use crate::store::{Read, Store, StoreError, WriteSet};
-use crate::types::{GroupId, Version};
 
 /// The approximate number of bytes that one job reads. Other jobs wait meanwhile.
 const SCANNED_BYTES_PER_JOB: usize = 1 << 20;

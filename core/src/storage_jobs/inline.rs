@@ -1,10 +1,12 @@
 //! The entries that can be applied without a disk. The shard can apply them itself, which saves
 //! waking the storage thread and being woken by it.
 
-use crate::machine::entry::EntryCommands;
+use drey_machine::apply::Committed;
+use drey_machine::entry::EntryCommands;
+use drey_types::store::Store;
+
+use crate::storage_jobs::StorageWorker;
 use crate::storage_jobs::job::{StorageDone, StorageJob};
-use crate::storage_jobs::{Committed, StorageWorker};
-use crate::store::Store;
 
 /// The approximate time of applying one command, in microseconds.
 const COMMAND_US: usize = 4;

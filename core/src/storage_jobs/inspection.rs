@@ -1,8 +1,9 @@
 //! What the simulator checks in a storage worker at rest.
 
+use drey_types::GroupId;
+use drey_types::store::{Store, StoreError};
+
 use crate::storage_jobs::StorageWorker;
-use crate::store::{Store, StoreError};
-use crate::types::GroupId;
 
 /// The checks of a worker whose groups are at rest.
 pub trait AtRest {

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use drey_machine::{Meta, keys};
+use drey_types::GroupId;
+use drey_types::name::BucketName;
+use drey_types::store::{Store, StoreError, WriteSet};
 
-use crate::machine::{Meta, keys};
-use crate::name::BucketName;
 use crate::storage_jobs::job::StorageDone;
 use crate::storage_jobs::staging::{Refused, Staging};
 use crate::storage_jobs::{Origin, SnapshotMeta, Staged, StorageWorker};
-use crate::store::{Store, StoreError, WriteSet};
-use crate::types::GroupId;
 
 impl<S: Store> StorageWorker<S> {
     /// Finds the snapshots that were being received before a restart. From now on, the purge leaves

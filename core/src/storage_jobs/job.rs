@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drey_machine::apply::{AppliedClock, Committed};
+use drey_machine::{BucketBounds, Digest};
+use drey_types::error::Error;
+use drey_types::name::BucketName;
+use drey_types::operation::{Command, ReadOp, Reply};
+use drey_types::store::StoreError;
+use drey_types::system::Members;
+use drey_types::{GroupId, LogIndex, Ticket};
 
-use super::{AppliedClock, Committed, DivergentData, Origin, SnapshotMeta};
-use crate::error::Error;
-use crate::machine::{BucketBounds, Digest};
-use crate::name::BucketName;
-use crate::operation::{Command, ReadOp, Reply};
-use crate::store::StoreError;
-use crate::system::Members;
-use crate::types::{GroupId, LogIndex, Ticket};
+use super::{DivergentData, Origin, SnapshotMeta};
 
 /// A read and the ticket under which its reply is returned.
 pub type TicketedRead = (Ticket, ReadOp);
@@ -73,7 +74,7 @@ pub enum StorageJob {
         group: GroupId,
         /// The applied index at which the replicas are compared.
         index: LogIndex,
-        /// The position at which the part begins: see [`crate::machine::Machine::digest`].
+        /// The position at which the part begins: see [`drey_machine::Machine::digest`].
         position: Bytes,
         /// The approximate size of the part.
         bytes_max: u64,

@@ -8,18 +8,19 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use drey_machine::apply::Committed;
+use drey_machine::entry::is_long;
+use drey_machine::keys::{StoreRange, group_range};
+use drey_machine::view::SharedView;
+use drey_machine::{Catalog, Writable};
+use drey_types::GroupId;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::store::{Outline, Pinned, Read, Store, StoreError, Visit, VisitOutline, WriteSet};
 
-use crate::machine::entry::is_long;
-use crate::machine::keys::{StoreRange, group_range};
-use crate::machine::{Catalog, Writable};
-use crate::mutation::ExtraMutation;
+use crate::storage_jobs::StorageWorker;
 use crate::storage_jobs::job::{StorageDone, StorageJob};
 use crate::storage_jobs::progress::Progress;
-use crate::storage_jobs::view::SharedView;
 use crate::storage_jobs::watches::Before;
-use crate::storage_jobs::{Committed, StorageWorker};
-use crate::store::{Outline, Pinned, Read, Store, StoreError, Visit, VisitOutline, WriteSet};
-use crate::types::GroupId;
 
 /// Why a job has given up the worker's lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -156,7 +157,7 @@ struct SplitView {
 impl Route for SplitView {
     fn of(&self, key: &[u8]) -> Result<&dyn Read, StoreError> {
         let is_paused = (&self.range.0[..]..&self.range.1[..]).contains(&key);
-        Ok(if is_paused && !ExtraMutation::ViewShowsLongJob.is_on() { &*self.paused } else { &*self.others })
+        Ok(if is_paused && !is_on(Mutation::ViewShowsLongJob) { &*self.paused } else { &*self.others })
     }
 
     fn pinned(&self) -> Pinned {

@@ -22,7 +22,6 @@ mod background;
 mod changes_budget;
 mod chunk;
 mod divergent_data;
-mod in_memory;
 mod inline;
 pub mod inspection;
 mod installation;
@@ -52,33 +51,12 @@ pub(crate) use chunk::{
 pub use divergent_data::{DivergentData, visit_divergent_data};
 pub use preparation::Preparation;
 pub use reader::{FinishedRead, Reader, SlowRead};
-pub use view::StateView;
 pub use worker::StorageWorker;
 
 pub use job::{StorageDone, StorageJob, TicketedRead};
 pub use reader::Started;
 
-use crate::machine::entry::Stamp;
-use crate::types::{LogIndex, NodeId, Term, Version};
-
-/// A committed entry that is to be applied.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Committed {
-    /// Its index.
-    pub index: LogIndex,
-    /// Its term.
-    pub term: Term,
-    /// The commands as `machine::entry` encodes them. Empty for a leader's first entry and for
-    /// configuration changes.
-    pub commands: Bytes,
-    /// Whether this node must return the replies.
-    pub wants_replies: bool,
-    /// The new configuration as `raft::configuration` encodes it, if this entry changed it.
-    ///
-    /// It belongs to the entry and not to the job, because a scrub can read the state between two
-    /// entries of a job.
-    pub configuration: Option<Bytes>,
-}
+use drey_types::{LogIndex, NodeId, Term};
 
 /// The position of a group's state, which has all entries up to `index`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -111,15 +89,4 @@ pub struct Staged {
     pub next_chunk: u64,
     /// Whether all chunks were received.
     pub complete: bool,
-}
-
-/// A group's clock as of the last applied entry, in milliseconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct AppliedClock {
-    /// The highest stamp of an applied entry. Keys that expire up to its time no longer exist.
-    pub stamp: Stamp,
-    /// A time before which no further key expires, and no compaction is due. None: never.
-    pub next_due_ms: Option<u64>,
-    /// The group's version.
-    pub version: Version,
 }

@@ -3,11 +3,11 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
+use drey_machine::entry::EntryCommands;
+use drey_types::GroupId;
+use drey_types::store::Store;
 
-use crate::machine::entry::EntryCommands;
 use crate::storage_jobs::StorageWorker;
-use crate::store::Store;
-use crate::types::GroupId;
 
 /// A smaller entry does not repay waking the storage thread. A larger one would delay other jobs,
 /// perhaps for nothing.

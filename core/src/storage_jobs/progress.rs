@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::machine::Machine;
-use crate::placement::SYSTEM_GROUP;
+use drey_machine::Machine;
+use drey_types::GroupId;
+use drey_types::placement::SYSTEM_GROUP;
+use drey_types::system::Members;
+
 use crate::storage_jobs::SnapshotMeta;
-use crate::system::Members;
-use crate::types::GroupId;
 
 #[derive(Clone)]
 pub(super) struct Progress {

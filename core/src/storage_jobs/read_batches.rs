@@ -12,16 +12,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drey_machine::executor::{Interpreter, Task, query};
+use drey_machine::in_memory::Allowance;
+use drey_machine::view::StateView;
+use drey_types::error::Error;
+use drey_types::knobs::Knob;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::operation::{ReadMode, ReadOp, Reply};
+use drey_types::{GroupId, LogIndex};
 
-use super::StateView;
-use super::in_memory::Allowance;
 use super::reader::answer_from_memory;
-use crate::error::Error;
-use crate::executor::{Interpreter, Task, query};
-use crate::knobs::Knob;
-use crate::mutation::ExtraMutation;
-use crate::operation::{ReadMode, ReadOp, Reply};
-use crate::types::{GroupId, LogIndex};
 
 /// A batch with fewer keys costs more than it saves.
 const BATCHED_KEYS_MIN: usize = 3;
@@ -130,7 +130,7 @@ impl<B: Clone> ReadBatches<B> {
     pub fn close(&mut self, group: GroupId) -> u64 {
         let Some(of_group) = self.groups.get_mut(&group) else { return 0 };
         let Some(Open { keys, deadline_ms, .. }) = of_group.open else { return 0 };
-        if !ExtraMutation::ReadJoinsAskedBatch.is_on() {
+        if !is_on(Mutation::ReadJoinsAskedBatch) {
             of_group.open = None;
         }
         let is_small = keys < Knob::BatchedKeys.or(BATCHED_KEYS_MIN);
@@ -148,7 +148,7 @@ impl<B: Clone> ReadBatches<B> {
     ) -> Verdict {
         let mut of_group = self.groups.get_mut(&group);
         if let Some(of_group) = &mut of_group
-            && ExtraMutation::ReadJoinsAskedBatch.is_on()
+            && is_on(Mutation::ReadJoinsAskedBatch)
         {
             of_group.open = None;
         }
@@ -240,7 +240,7 @@ impl ReadPoint {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::name::{BucketName, Key};
+    use drey_types::name::{BucketName, Key};
 
     const GROUP: GroupId = GroupId(1);
 

@@ -11,24 +11,21 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drey_machine::in_memory::{InMemory, NOT_IN_MEMORY};
+use drey_machine::view::StateView;
+use drey_machine::view::UNRESERVED_BYTES_MAX;
+use drey_machine::{Catalog, ElementScan, Export, PastScan};
+use drey_types::budget::Budget;
+use drey_types::error::Error;
+use drey_types::error::failure::Failure;
+use drey_types::name::KeyRange;
+use drey_types::operation::{Moment, ReadOp, Reply};
+use drey_types::store::{Outline, Read, StoreError, Visit, VisitOutline};
+use drey_types::{GroupId, Ticket, ViewId};
 
-use crate::budget::Budget;
-use crate::error::Error;
-use crate::machine::{Catalog, ElementScan, Export, Failure, PastScan};
-use crate::name::KeyRange;
-use crate::operation::{Moment, ReadOp, Reply};
-use crate::storage_jobs::StateView;
-use crate::storage_jobs::in_memory::{InMemory, NOT_IN_MEMORY};
 use crate::storage_jobs::job::{StorageDone, TicketedRead};
 use crate::storage_jobs::scans::{Cursor, Position, ReadPage, Scans};
-use crate::store::{Outline, Read, StoreError, Visit, VisitOutline};
-use crate::types::{GroupId, Ticket, ViewId};
 
-/// The most keys of a read that [`Reader::begin`] looks up. More would hold up the shard.
-const KEYS_AT_START_MAX: usize = 256;
-
-/// The largest record that a read loads without a reservation. Each thread that reads has the memory for one.
-pub(super) const UNRESERVED_BYTES_MAX: usize = 7 << 19;
 /// More than a record adds to its value.
 const RECORD_HEADER_BYTES_MAX: usize = 64;
 
@@ -249,22 +246,6 @@ fn run_first(view: &Arc<StateView>, group: GroupId, read: &ReadOp, clock_ms: u64
         return Ok(Outcome::Answer(Ok(awaited)));
     }
     Ok(Outcome::FirstPage(page.with_narrow_view()))
-}
-
-impl ReadOp {
-    /// Returns whether it reads few single keys, so that a shard may answer it from memory.
-    pub(super) fn is_small(&self) -> bool {
-        match self {
-            ReadOp::Keyspace { read, .. } => read.is_small(),
-            ReadOp::Get { .. } | ReadOp::Members | ReadOp::States { .. } | ReadOp::KeptReply { .. } => true,
-            ReadOp::Protected { .. } | ReadOp::Growing { .. } | ReadOp::Imports { .. } | ReadOp::Policies { .. } => {
-                true
-            }
-            ReadOp::ReadIndex => true,
-            ReadOp::GetMany { keys, .. } | ReadOp::Outlines { keys, .. } => keys.len() <= KEYS_AT_START_MAX,
-            _ => false,
-        }
-    }
 }
 
 /// Answers a small read if all its keys are in memory. The slow read finds a damaged record again, and reports it.

@@ -6,17 +6,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
-
-use crate::budget::Budget;
-use crate::error::Error;
-use crate::limits::{HISTORY_SCANS_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
-use crate::machine::keys::group_range;
-use crate::machine::{ElementScan, Export, Failure, PastScan, Scan, ScanEnd};
-use crate::name::BucketName;
-use crate::operation::{Page, Reply};
-use crate::storage_jobs::StateView;
-use crate::store::Pinned;
-use crate::types::{GroupId, ViewId};
+use drey_machine::keys::group_range;
+use drey_machine::view::StateView;
+use drey_machine::{ElementScan, Export, PastScan, Scan, ScanEnd};
+use drey_types::budget::Budget;
+use drey_types::error::Error;
+use drey_types::error::failure::Failure;
+use drey_types::limits::{HISTORY_SCANS_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX};
+use drey_types::name::BucketName;
+use drey_types::operation::{Page, Reply};
+use drey_types::store::Pinned;
+use drey_types::{GroupId, ViewId};
 
 /// How many closed views are remembered, to tell their readers at which key to resume.
 const CLOSED_MAX: usize = VIEWS_MAX;

@@ -4,16 +4,16 @@
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drey_machine::keys::{Generation, StoreRange};
+use drey_machine::{Machine, Meta};
+use drey_types::GroupId;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::store::{Read, Store, StoreError};
 
 use crate::copies::ChunkStart;
-use crate::machine::keys::{Generation, StoreRange};
-use crate::machine::{Machine, Meta};
-use crate::mutation::{Mutation, is_on};
 use crate::shipping::Base;
 use crate::storage_jobs::chunk::ChunkBuilder;
 use crate::storage_jobs::{SnapshotMeta, StorageWorker};
-use crate::store::{Read, Store, StoreError};
-use crate::types::GroupId;
 
 /// A snapshot that is being sent.
 pub(super) struct SnapshotReader<V> {

@@ -15,28 +15,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 
 use bytes::{BufMut, Bytes};
-
-use crate::codec::{Cursor, DecodeError};
-use crate::limits::KEY_BYTES_MAX;
-use crate::machine::SET_BY_CLIENT;
-use crate::machine::keys::{
+use drey_machine::SET_BY_CLIENT;
+use drey_machine::keys::{
     Generation, KIND_BUCKET, KIND_CHANGES, KIND_DATA, KIND_EXPIRY, KIND_FORMER_NAMES, KIND_HEAP, KIND_HISTORY,
     KIND_LEASES, KIND_LEDGER, KIND_MEMBERS, KIND_PIECE, KIND_REPLACED, KIND_ROUND, KIND_SESSION, take_number,
 };
-use crate::machine::pieces::check_piece_record;
-use crate::machine::rounds::links::check_round_record;
-use crate::machine::{
+use drey_machine::pieces::check_piece_record;
+use drey_machine::rounds::links::check_round_record;
+use drey_machine::{
     Aspect, Bucket, History, Machine, Meta, SessionRecord, ValueRecord, check_changes_record, check_heap_record,
     check_lease_record, check_ledger_record, check_replaced_record, keys,
 };
-use crate::name::BucketName;
-use crate::placement::SYSTEM_GROUP;
+use drey_types::codec::{Cursor, DecodeError};
+use drey_types::format::FORMAT as CLUSTER_FORMAT;
+use drey_types::limits::KEY_BYTES_MAX;
+use drey_types::name::BucketName;
+use drey_types::placement::SYSTEM_GROUP;
+use drey_types::store::{Read, StoreError, WriteSet};
+use drey_types::system::Members;
+use drey_types::{GroupId, NodeId, Version};
+
 use crate::storage_jobs::chunk::Chunk;
 use crate::storage_jobs::{Origin, SnapshotMeta, Staged};
-use crate::store::{Read, StoreError, WriteSet};
-use crate::system::Members;
-use crate::types::{GroupId, NodeId, Version};
-use crate::wire::format::FORMAT as CLUSTER_FORMAT;
 
 const FORMAT: u8 = 1;
 /// The limit for a snapshot's version. The group continues to count from it, so there must be
@@ -150,7 +150,7 @@ impl Staging {
     fn decode(record: Bytes) -> Result<(Staging, Staged), DecodeError> {
         let mut input = Cursor::new(record);
         if input.u8()? != FORMAT {
-            return Err(DecodeError("unknown format of what was staged"));
+            return Err(DecodeError::UnknownFormat("unknown format of what was staged"));
         }
         let (from, transfer) = (NodeId(input.u64()?), input.u64()?);
         let (next_chunk, complete) = (input.u64()?, input.u8()? != 0);
@@ -214,7 +214,7 @@ impl Staging {
         let mut records = Records { last_key: self.last_key.clone(), ..Records::default() };
         while let Some((key, value)) = chunk.record()? {
             if key <= records.last_key {
-                return Err(DecodeError("the records are out of order"));
+                return Err(DecodeError::Malformed("the records are out of order"));
             }
             match key[0] {
                 KIND_HISTORY => records.data_versions.extend(self.check_history(&key[1..], value.clone())?),
@@ -234,21 +234,23 @@ impl Staging {
                 KIND_DATA => self.check_value(&key, value.clone(), &records)?,
                 KIND_MEMBERS if group == SYSTEM_GROUP && key.len() == 1 => {
                     if Members::decode(value.clone())?.format() > CLUSTER_FORMAT {
-                        return Err(DecodeError("its cluster has a later format"));
+                        return Err(DecodeError::Malformed("its cluster has a later format"));
                     }
                 }
                 KIND_MEMBERS if group == SYSTEM_GROUP => Members::default().load_record(&key[1..], &value)?,
                 KIND_EXPIRY => self.check_expiry(&key, &value, &records)?,
                 KIND_SESSION => match SessionRecord::check(&key[1..], value.clone())? {
                     // Any other number is possible: that of an owner's session is a hash.
-                    SessionRecord::Session(0) => return Err(DecodeError("a session's number is not possible")),
+                    SessionRecord::Session(0) => {
+                        return Err(DecodeError::Malformed("a session's number is not possible"));
+                    }
                     SessionRecord::Session(id) => records.sessions.push(id),
                     SessionRecord::Reply(id) if self.sessions.contains(&id) || records.sessions.contains(&id) => {}
                     SessionRecord::IdempotencyKey => {}
-                    SessionRecord::Reply(_) => return Err(DecodeError("an answer without its session")),
+                    SessionRecord::Reply(_) => return Err(DecodeError::Malformed("an answer without its session")),
                 },
                 kind => {
-                    let aspect = Aspect::of_kind(kind).ok_or(DecodeError("unknown kind of record"))?;
+                    let aspect = Aspect::of_kind(kind).ok_or(DecodeError::Malformed("unknown kind of record"))?;
                     aspect.check_record(&key[1..], value.clone())?;
                 }
             }
@@ -265,7 +267,7 @@ impl Staging {
         let (name, bucket) = Bucket::decode_named(&key[1..], value)?;
         let (created, data) = (bucket.created_version, bucket.data_version());
         if created.max(data) > self.meta.version || (data == Version::default() && name != BucketName::DEFAULT) {
-            return Err(DecodeError("a bucket's version is not possible"));
+            return Err(DecodeError::Malformed("a bucket's version is not possible"));
         }
         Ok((name, bucket))
     }
@@ -275,30 +277,31 @@ impl Staging {
         let (_, history) = History::decode_named(name, value)?;
         let numbers: Vec<Version> = history.former_data_versions().chain([history.id]).collect();
         let is_possible = numbers.iter().chain([&history.version()]).all(|number| *number <= self.meta.version);
-        if is_possible { Ok(numbers) } else { Err(DecodeError("a history's version is not possible")) }
+        if is_possible { Ok(numbers) } else { Err(DecodeError::Malformed("a history's version is not possible")) }
     }
 
     fn check_value(&self, key: &[u8], value: Bytes, new: &Records) -> Result<(), DecodeError> {
         let key = self.after_data_version(&key[1..], new)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            return Err(DecodeError("a value's key has a bad length"));
+            return Err(DecodeError::Malformed("a value's key has a bad length"));
         }
         let record = ValueRecord::decode(value)?;
-        record.head(key).map_err(|_| DecodeError("a bad head of a collection"))?;
+        record.head(key).map_err(|_| DecodeError::Malformed("a bad head of a collection"))?;
         if record.version > self.meta.version {
-            return Err(DecodeError("a value's version is not possible"));
+            return Err(DecodeError::Malformed("a value's version is not possible"));
         }
         Ok(())
     }
 
     fn check_expiry(&self, key: &[u8], value: &[u8], new: &Records) -> Result<(), DecodeError> {
         let time = self.after_data_version(&key[1..], new)?;
-        let (_, key) = take_number(time).ok_or(DecodeError("an entry of the expiry index without a time"))?;
+        let (_, key) =
+            take_number(time).ok_or(DecodeError::Malformed("an entry of the expiry index without a time"))?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
-            return Err(DecodeError("a key of the expiry index has a bad length"));
+            return Err(DecodeError::Malformed("a key of the expiry index has a bad length"));
         }
         if !value.is_empty() && value != SET_BY_CLIENT {
-            return Err(DecodeError("an entry of the expiry index with a value"));
+            return Err(DecodeError::Malformed("an entry of the expiry index with a value"));
         }
         Ok(())
     }
@@ -306,10 +309,11 @@ impl Staging {
     /// Returns the part of a key behind the data version. The bucket's record must have been
     /// received before.
     fn after_data_version<'a>(&self, key: &'a [u8], new: &Records) -> Result<&'a [u8], DecodeError> {
-        let (data_version, rest) = take_number(key).ok_or(DecodeError("a record without a bucket's number"))?;
+        let (data_version, rest) =
+            take_number(key).ok_or(DecodeError::Malformed("a record without a bucket's number"))?;
         let data_version = Version(data_version);
         if !self.data_versions.contains(&data_version) && !new.data_versions.contains(&data_version) {
-            return Err(DecodeError("a record without a bucket"));
+            return Err(DecodeError::Malformed("a record without a bucket"));
         }
         Ok(rest)
     }

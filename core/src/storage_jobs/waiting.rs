@@ -6,11 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use drey_machine::{RecentChange, Watch};
+use drey_types::name::{BucketName, KeyRange};
+use drey_types::{GroupId, Ticket};
 use rb_interval_map::{Interval, IntervalMap};
-
-use crate::machine::{RecentChange, Watch};
-use crate::name::{BucketName, KeyRange};
-use crate::types::{GroupId, Ticket};
 
 /// The waiting reads of a shard.
 #[derive(Default)]

@@ -7,17 +7,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use drey_machine::{Bucket, Histories, History, Machine, Watch};
+use drey_types::error::Error;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::name::BucketName;
+use drey_types::operation::keyspace::{KeyspaceRead, Outcome};
+use drey_types::operation::{ReadOp, Reply};
+use drey_types::system::Members;
+use drey_types::{Ticket, Version};
 use imbl::ordmap::DiffItem;
 
-use crate::error::Error;
-use crate::machine::{Bucket, Histories, History, Machine, Watch};
-use crate::mutation::{Mutation, is_on};
-use crate::name::BucketName;
-use crate::operation::keyspace::{KeyspaceRead, Outcome};
-use crate::operation::{ReadOp, Reply};
 use crate::storage_jobs::waiting::Watches;
-use crate::system::Members;
-use crate::types::{Ticket, Version};
 
 /// A group before some entries were applied.
 pub(super) struct Before {

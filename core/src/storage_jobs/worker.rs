@@ -11,13 +11,17 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
+use drey_machine::apply::Committed;
+use drey_machine::{BucketBounds, Machine, MemoryBounds, apply::Replies, keys};
+use drey_types::budget::Budget;
+use drey_types::knobs::Knob;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::placement::SYSTEM_GROUP;
+use drey_types::store::{Store, StoreError, StoreMemory};
+use drey_types::{GroupId, LogIndex, Ticket};
 
-use crate::budget::Budget;
-use crate::knobs::Knob;
-use crate::machine::{BucketBounds, Machine, MemoryBounds, TypedReplies as Replies, keys};
-use crate::mutation::{Mutation, is_on};
-use crate::placement::SYSTEM_GROUP;
 use crate::recovery::lost_store::Positions;
+use crate::storage_jobs::Reader;
 use crate::storage_jobs::changes_budget::ChangesBudget;
 use crate::storage_jobs::divergent_data::DivergentDataSearch;
 use crate::storage_jobs::job::{StorageDone, StorageJob, TicketedRead};
@@ -27,9 +31,6 @@ use crate::storage_jobs::snapshot_reader::SnapshotReader;
 use crate::storage_jobs::staging::Staging;
 use crate::storage_jobs::waiting::Watches;
 use crate::storage_jobs::watches::Before;
-use crate::storage_jobs::{Committed, Reader};
-use crate::store::{Store, StoreError, StoreMemory};
-use crate::types::{GroupId, LogIndex, Ticket};
 
 /// The approximate number of bytes that one job counts. Other jobs wait meanwhile.
 const COUNTED_BYTES_PER_JOB: usize = 256 << 10;
@@ -103,7 +104,7 @@ impl<S: Store> StorageWorker<S> {
     }
 
     /// Returns a reader for this worker's [views](StorageWorker::view). A shard has at most one.
-    /// The worker must then only get the reads that [need it](crate::operation::ReadOp::needs_worker).
+    /// The worker must then only get the reads that [need it](drey_types::operation::ReadOp::needs_worker).
     pub fn new_reader(&self) -> Reader {
         Reader::new(self.epoch)
     }

@@ -3,23 +3,23 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-
-use super::format::{
+use drey_machine::keys::SUFFIX_BYTES_MAX;
+use drey_types::codec::DecodeError;
+use drey_types::disk_space::DiskSpaceLevel;
+use drey_types::encoding::reply;
+use drey_types::format::{
     FORMAT_OLDEST, FORMAT_WITH_BOUNDS, FORMAT_WITH_FLOW_CONTROL, FORMAT_WITH_FORKS, FORMAT_WITH_TASKS,
 };
+use drey_types::limits::SCRUB_PART_BYTES_MAX;
+use drey_types::operation::Reply;
+use drey_types::system::Members;
+use drey_types::{LogIndex, NodeId, Term};
+
 use super::fragments::Lane;
 use super::{Notice, read};
 use crate::clock_report::{ClockReading, ClockReport};
-use crate::codec::DecodeError;
-use crate::disk_space::DiskSpaceLevel;
-use crate::limits::SCRUB_PART_BYTES_MAX;
-use crate::machine::keys::SUFFIX_BYTES_MAX;
-use crate::machine::reply;
-use crate::operation::Reply;
 use crate::raft::{Message, NUMBER_MAX};
 use crate::storage_jobs::SnapshotMeta;
-use crate::system::Members;
-use crate::types::{LogIndex, NodeId, Term};
 use crate::wire::envelope::Body;
 
 const RAFT: u8 = 1;
@@ -169,13 +169,14 @@ pub(super) fn decode(kind: u8, bytes: Bytes, own: impl Fn(Bytes) -> Bytes) -> Re
         FORWARD => {
             let id = number(&mut bytes)?;
             let deadline_in_ms = number(&mut bytes)?;
-            let command = crate::operation::Command::decode(bytes).map_err(|_| "a forwarded write that is none")?;
+            let command =
+                drey_types::operation::Command::decode(bytes).map_err(|_| "a forwarded write that is none")?;
             Ok(Body::Forward { id, deadline_in_ms, command: command.into() })
         }
         READ => {
             let id = number(&mut bytes)?;
             let deadline_in_ms = number(&mut bytes)?;
-            let op = read::decode(bytes).map_err(|DecodeError(why)| why)?;
+            let op = read::decode(bytes).map_err(DecodeError::text)?;
             Ok(Body::Read { id, deadline_in_ms, op })
         }
         FORWARD_REPLY => {
@@ -185,7 +186,7 @@ pub(super) fn decode(kind: u8, bytes: Bytes, own: impl Fn(Bytes) -> Bytes) -> Re
         }
         MEMBERS => match Members::decode(bytes) {
             Ok(members) => Ok(Body::Members(Arc::new(members))),
-            Err(DecodeError(why)) => Err(why),
+            Err(error) => Err(error.text()),
         },
         TRANSFER => {
             let to = NodeId(number(&mut bytes)?);

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use drey_types::disk_space::DiskSpaceLevel;
+use drey_types::error::Error;
+use drey_types::operation::{Command, ReadOp, Reply};
+use drey_types::system::Members;
+use drey_types::{GroupId, LogIndex, NodeId, Term};
 
 use crate::clock_report::ClockReport;
-use crate::disk_space::DiskSpaceLevel;
-use crate::error::Error;
-use crate::operation::{Command, ReadOp, Reply};
 use crate::raft::Message;
 use crate::storage_jobs::SnapshotMeta;
-use crate::system::Members;
-use crate::types::{GroupId, LogIndex, NodeId, Term};
 
 /// A message between the replicas of one group.
 #[derive(Clone, Debug, PartialEq)]

@@ -1,10 +1,10 @@
 //! The form in which nodes exchange the reads that have no tag of their own in [`super::read`].
 
-use crate::codec::codec;
-use crate::name::{BucketName, Key, KeyRange};
-use crate::operation::keyspace::KeyspaceRead;
-use crate::operation::{ChangesRead, Moment, ReadOp};
-use crate::types::Version;
+use drey_types::Version;
+use drey_types::codec::codec;
+use drey_types::name::{BucketName, Key, KeyRange};
+use drey_types::operation::keyspace::KeyspaceRead;
+use drey_types::operation::{ChangesRead, Moment, ReadOp};
 
 /// A [`ReadOp`] without its bucket and the limit of its reply.
 #[derive(Clone, Debug, PartialEq)]
@@ -23,7 +23,7 @@ pub(super) enum ExtendedRead {
     Imports,
     Policies,
     States { is_of_group: bool },
-    KeptReply { id: crate::operation::WriteId },
+    KeptReply { id: drey_types::operation::WriteId },
 }
 
 codec! {

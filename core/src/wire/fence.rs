@@ -3,9 +3,9 @@
 //! After a plain recovery, nodes that still have a quorum go on, because the recovery may have been a mistake. The old region
 //! of a forced promotion usually has its quorum, and must stop nevertheless. So the refusal of its links has a [`Fence`].
 
-use crate::mutation::ExtraMutation;
-use crate::system::Members;
-use crate::system::regions::check_region;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::system::Members;
+use drey_types::system::regions::check_region;
 
 /// The news that a region was promoted by force.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Fence {
 
     /// Decides for a node of this epoch and region. `has_quorum` says whether it is a voter that can still serve.
     pub fn verdict(&self, epoch: u64, region: Option<&str>, has_quorum: bool) -> FenceVerdict {
-        if epoch >= self.epoch || (has_quorum && ExtraMutation::QuorumIgnoresFence.is_on()) {
+        if epoch >= self.epoch || (has_quorum && is_on(Mutation::QuorumIgnoresFence)) {
             return FenceVerdict::GoOn;
         }
         // A voter with a quorum may have acknowledged writes that the promoted member lacks.

@@ -6,15 +6,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use drey_machine::executor::message::Content;
+use drey_types::encoding::writes::portions::Portions;
+use drey_types::name::BucketName;
+use drey_types::{GroupId, LogIndex, Term};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Notice;
 use super::envelope::{Body, Envelope};
 use super::fragments::{self, Lane};
-use crate::executor::message::Content;
-use crate::machine::Portions;
-use crate::name::BucketName;
-use crate::types::{GroupId, LogIndex, Term};
 
 /// The number of flows among which the requests for all buckets are divided.
 const REQUEST_FLOWS: u64 = 256;

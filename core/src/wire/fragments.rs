@@ -6,10 +6,10 @@
 //! A fragment has the header of an envelope, and a frame of its own. If one is lost, so is its message.
 
 use bytes::{Buf, BufMut, Bytes};
+use drey_types::knobs::Knob;
+use drey_types::limits::{TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 
 use super::frame::FrameError;
-use crate::knobs::Knob;
-use crate::limits::{TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::storage_jobs::RECORD_VALUE_BYTES_MAX;
 
 /// A larger message is always sent in fragments.

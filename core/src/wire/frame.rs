@@ -11,18 +11,17 @@
 //! No message that is read keeps much more of its frame in memory than its own bytes: see `unshared`.
 
 use bytes::{Buf, Bytes};
+use drey_types::GroupId;
+use drey_types::encoding::writes::portions::Portions;
+use drey_types::format::{FORMAT, FORMAT_WITH_FLOW_CONTROL};
+use drey_types::limits::FRAME_BYTES_MAX;
+use drey_types::operation::Command;
 use thiserror::Error;
 
 use super::Notice;
 use super::body;
-use super::format::{FORMAT, FORMAT_WITH_FLOW_CONTROL};
 use super::fragments::{self, Assembly, Lane};
 use super::send_window::Acknowledger;
-
-use crate::limits::FRAME_BYTES_MAX;
-use crate::machine::Portions;
-use crate::operation::Command;
-use crate::types::GroupId;
 use crate::wire::envelope::{Body, Envelope};
 
 /// The first bytes of a frame.
@@ -282,7 +281,9 @@ fn envelopes(
             continue;
         }
         if Notice::has_kind(kind) {
-            notices.push(Notice::decode(group, kind, own(rest.split_to(length))).map_err(|error| FrameError(error.0))?);
+            notices.push(
+                Notice::decode(group, kind, own(rest.split_to(length))).map_err(|error| FrameError(error.text()))?,
+            );
             continue;
         }
         let body: Body = body::decode(kind, rest.split_to(length), own).map_err(FrameError)?;
@@ -333,11 +334,12 @@ mod tests {
             Envelope { group: GroupId(1), body: Body::Raft(crate::raft::message::forged_message(message)) }
         };
         let put = |size| {
-            let key = crate::name::Key::unchecked("key".into());
+            let key = drey_types::name::Key::unchecked("key".into());
             let value = vec![7; size].into();
             let write =
-                crate::operation::Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false };
-            let command = crate::operation::Command { bucket: crate::name::BucketName::DEFAULT, id: None, write };
+                drey_types::operation::Write::Put { key, value, ttl_ms: None, condition: None, return_previous: false };
+            let command =
+                drey_types::operation::Command { bucket: drey_types::name::BucketName::DEFAULT, id: None, write };
             Envelope { group: GroupId(2), body: Body::Forward { id: 1, deadline_in_ms: 1, command: command.into() } }
         };
         let is_kept = |sent: &[Envelope], index: usize| {
@@ -358,8 +360,8 @@ mod tests {
 
     #[test]
     fn a_bulky_reply_is_left_to_the_caller() {
-        let results = vec![crate::operation::OpResult::default(); 100_000];
-        let reply = Ok(crate::operation::Reply::Batch { version: crate::Version(1), results });
+        let results = vec![drey_types::operation::OpResult::default(); 100_000];
+        let reply = Ok(drey_types::operation::Reply::Batch { version: drey_types::Version(1), results });
         let bulky = Envelope { group: GroupId(1), body: Body::ForwardReply { id: 1, reply } };
         let mut reader = FrameReader::leaving_bulky(FORMAT);
         let sent = frame(1, 1, &[ack(1), bulky.clone(), bulky.clone(), ack(2)]);

@@ -12,12 +12,12 @@
 //!
 //! [`super::known_peers`] decides which links a node accepts.
 
+use drey_types::format::{FORMAT, FORMAT_OLDEST};
+use drey_types::printable::printable;
+use drey_types::{ClusterId, Incarnation, NodeId};
 use thiserror::Error;
 
-use crate::printable::printable;
-use crate::types::{ClusterId, Incarnation, NodeId};
 use crate::wire::fence::Fence;
-use crate::wire::format::{FORMAT, FORMAT_OLDEST};
 
 /// The first bytes, by which a listener distinguishes peers from other protocols.
 pub const MAGIC: &[u8; 8] = b"DREYPEER";
@@ -112,17 +112,6 @@ pub enum RefusalDuration {
     UntilDialed,
     /// Forever: the refused node is no longer a member, or has lost its disk.
     Permanent,
-}
-
-/// Whether a node is a member of the cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PeerStatus {
-    /// A member. The incarnation is that with which it joined; initial members have none.
-    Member(Option<Incarnation>),
-    /// A former member.
-    Removed,
-    /// Not a member, as far as this node knows.
-    Unknown,
 }
 
 /// Why a link was refused.

@@ -11,10 +11,12 @@
 
 use std::collections::BTreeMap;
 
-use super::handshake::{HandshakeError, Hello, PeerStatus, RefusalDuration};
-use crate::error::LOST_DIRECTORY;
-use crate::mutation::{Mutation, is_on};
-use crate::types::{Incarnation, NodeId};
+use drey_types::error::LOST_DIRECTORY;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::system::PeerStatus;
+use drey_types::{Incarnation, NodeId};
+
+use super::handshake::{HandshakeError, Hello, RefusalDuration};
 
 /// The facts about the other end of a link that are known before the handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,9 +139,9 @@ impl KnownPeers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::ClusterId;
-    use crate::wire::format::{FORMAT, FORMAT_OLDEST};
     use crate::wire::handshake::{Refusal, RefusalDuration};
+    use drey_types::ClusterId;
+    use drey_types::format::{FORMAT, FORMAT_OLDEST};
 
     const ACCEPTED: Origin = Origin { dialed: false, authenticated: false };
     const DIALED: Origin = Origin { dialed: true, authenticated: false };

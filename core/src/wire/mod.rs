@@ -7,7 +7,6 @@ pub(crate) mod envelope;
 mod extended_read;
 pub mod fence;
 mod flows;
-pub mod format;
 mod fragments;
 pub mod frame;
 pub mod handshake;

@@ -10,12 +10,12 @@
 //! ```
 
 use bytes::{BufMut, Bytes};
+use drey_machine::executor::Message;
+use drey_types::GroupId;
+use drey_types::codec::{Codec, Cursor, DecodeError};
+use drey_types::placement::SYSTEM_GROUP;
 
-use crate::codec::{Codec, Cursor, DecodeError};
 use crate::copies::CopyMessage;
-use crate::executor::Message;
-use crate::placement::SYSTEM_GROUP;
-use crate::types::GroupId;
 
 const TASK: u8 = 32;
 const QUESTION: u8 = 33;

@@ -17,15 +17,15 @@
 //! are refused. A view is one of the receiver's.
 
 use bytes::{BufMut, Bytes};
+use drey_types::ViewId;
+use drey_types::codec::{Codec, Cursor, DecodeError, known_flags};
+use drey_types::encoding::fields::{put_key, take_bucket, take_key};
+use drey_types::limits::GET_MANY_KEYS_MAX;
+use drey_types::name::{Key, KeyRange};
+use drey_types::operation::ReadOp;
+use drey_types::operation::keyspace::KeyspaceRead;
 
 use super::extended_read::ExtendedRead;
-use crate::codec::{Codec, Cursor, DecodeError, known_flags};
-use crate::limits::GET_MANY_KEYS_MAX;
-use crate::machine::{put_key, take_bucket, take_key};
-use crate::name::{Key, KeyRange};
-use crate::operation::ReadOp;
-use crate::operation::keyspace::KeyspaceRead;
-use crate::types::ViewId;
 
 const GET: u8 = 0;
 const GET_MANY: u8 = 1;
@@ -43,7 +43,7 @@ const HAS_END: u8 = 1 << 1;
 const REVERSE: u8 = 1 << 2;
 const KEYS_ONLY: u8 = 1 << 3;
 
-const STAYS: DecodeError = DecodeError("changes stay on their node");
+const STAYS: DecodeError = DecodeError::Malformed("changes stay on their node");
 
 /// The maximum size of a read that is sent to another node, in bytes. Servers accept no larger
 /// ones.
@@ -169,7 +169,7 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
             let count = usize::from(input.u16()?);
             // A key has at least 3 bytes. So a wrong count cannot allocate much.
             if count > GET_MANY_KEYS_MAX || count * 3 > input.remaining() {
-                return Err(DecodeError("a bad count of keys"));
+                return Err(DecodeError::Malformed("a bad count of keys"));
             }
             ReadOp::get_many(bucket, (0..count).map(|_| take_key(&mut input)).collect::<Result<_, _>>()?)
         }
@@ -178,7 +178,7 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
             let flags = known_flags(input.u8()?, HAS_START | HAS_END | REVERSE | KEYS_ONLY)?;
             let start = take_bound(&mut input, flags & HAS_START != 0)?;
             let end = take_bound(&mut input, flags & HAS_END != 0)?;
-            let range = KeyRange::new(start, end).map_err(|_| DecodeError("a bad range"))?;
+            let range = KeyRange::new(start, end).map_err(|_| DecodeError::Malformed("a bad range"))?;
             let (reverse, keys_only) = (flags & REVERSE != 0, flags & KEYS_ONLY != 0);
             ReadOp::Scan { bucket, range, limit: input.u64()?, reverse, keys_only }
         }
@@ -186,7 +186,7 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
         SCAN_END => ReadOp::ScanEnd { view: ViewId::here(input.u64()?) },
         LIST => {
             let prefix = input.take(input.remaining())?;
-            let prefix = String::from_utf8(prefix.into()).map_err(|_| DecodeError("a name is not UTF-8"))?;
+            let prefix = String::from_utf8(prefix.into()).map_err(|_| DecodeError::Malformed("a name is not UTF-8"))?;
             ReadOp::ListBuckets { prefix }
         }
         DESCRIBE => ReadOp::DescribeBucket { bucket: take_bucket(&mut input)? },
@@ -196,12 +196,12 @@ pub(super) fn decode(bytes: Bytes) -> Result<ReadOp, DecodeError> {
             (bucket, read) => read.of(bucket),
         },
         MEMBERS => ReadOp::Members,
-        _ => return Err(DecodeError("unknown kind of read")),
+        _ => return Err(DecodeError::Malformed("unknown kind of read")),
     };
     input.finish()?;
     let Some(limit) = limit else { return Ok(op) };
     let op = op.up_to(usize::try_from(limit).unwrap_or(usize::MAX));
-    op.bytes_max().map(|_| op).ok_or(DecodeError("a limit on a read that takes none"))
+    op.bytes_max().map(|_| op).ok_or(DecodeError::Malformed("a limit on a read that takes none"))
 }
 
 fn take_bound(input: &mut Cursor, present: bool) -> Result<Option<Bytes>, DecodeError> {
@@ -216,7 +216,7 @@ fn take_bound(input: &mut Cursor, present: bool) -> Result<Option<Bytes>, Decode
 #[allow(clippy::unwrap_used)]
 mod tests {
     use super::*;
-    use crate::name::BucketName;
+    use drey_types::name::BucketName;
 
     #[test]
     fn reads_decode_as_encoded_unless_they_are_cut_short() {

@@ -4,9 +4,10 @@
 //! Then one of those *relays* the link: it connects to the peer, and copies bytes in both directions. The handshake and
 //! TLS are between the two ends, so all features work over such a link, and the peer need not know of the relay.
 
+use drey_types::NodeId;
+use drey_types::mutation::{Mutation, is_on};
+
 use crate::config::Timing;
-use crate::mutation::ExtraMutation;
-use crate::types::NodeId;
 
 /// How long a peer must be out of reach before a relay is tried, and the time between two tries.
 pub const RELAY_AFTER_MS: u64 = 500;
@@ -31,7 +32,7 @@ pub struct Route {
 impl Route {
     /// Returns the member to try next. `linked` are those to which this node has a direct link, in ascending order.
     pub fn next_relay(&mut self, linked: &[NodeId]) -> Option<NodeId> {
-        if ExtraMutation::LinksNotRelayed.is_on() {
+        if is_on(Mutation::LinksNotRelayed) {
             return None;
         }
         self.last_relay = linked.iter().find(|relay| Some(**relay) > self.last_relay).or(linked.first()).copied();

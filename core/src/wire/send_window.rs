@@ -8,7 +8,7 @@
 
 use std::collections::VecDeque;
 
-use crate::knobs::Knob;
+use drey_types::knobs::Knob;
 
 /// The window of a link that has been idle.
 const WINDOW_BYTES_MIN: usize = 64 << 10;

@@ -18,12 +18,12 @@ use std::collections::BTreeMap;
 
 use drey_core::config::{LogLimits, ScrubLimits, Timing, TransferLimits};
 use drey_core::executor::Task;
+use drey_core::format::FORMAT;
 use drey_core::limits::VOTERS_MAX;
 use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Request};
 use drey_core::placement::group_of;
 use drey_core::system::{Founder, Members};
 use drey_core::wire::Body;
-use drey_core::wire::format::FORMAT;
 use drey_core::{GroupId, Input, NodeId, Output, RequestId};
 
 use disk::Torn;

@@ -8,11 +8,12 @@ use drey_core::copies::{ChunkStart, CopyStatus, CopyWarning, SpoolBlock, SpoolDo
 use drey_core::executor::{FinishedRound, Round};
 use drey_core::log::{SegmentId, rewrite};
 use drey_core::machine::Machine;
+use drey_core::machine::apply::AppliedClock;
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{Command, Operation, Reply, Request, ShardStatus};
 use drey_core::placement::{SYSTEM_GROUP, all_groups, shard_of};
 use drey_core::recovery::quorum_loss::SoleMember;
-use drey_core::storage_jobs::{AppliedClock, StorageJob, StorageWorker};
+use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::store::{Read, Store};
 use drey_core::system::Founder;
 use drey_core::wire::frame::FrameReader;

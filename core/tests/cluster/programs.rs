@@ -4,7 +4,8 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use drey_core::collection::operation::{Answer, ProgramBuilder, Returned, Verb};
-use drey_core::collection::{Collection, Failure, Kind};
+use drey_core::collection::{Collection, Kind};
+use drey_core::error::failure::Failure;
 use drey_core::executor::overlay::Unread;
 use drey_core::executor::{Interpreter, Outcome, Overlay, Task, ViewPages, Waiter, run_operations};
 use drey_core::name::{Key, KeyRange};

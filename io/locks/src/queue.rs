@@ -6,7 +6,7 @@
 //! waiter whose place has expired during an outage gets the same one again.
 //!
 //! Programs in other languages build the same names (`docs/locks.md`), and nodes let a grant for the
-//! lock's key cover them (`core/src/system/access/lock_queues.rs`). So they cannot change.
+//! lock's key cover them (`core/types/src/system/access/lock_queues.rs`). So they cannot change.
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;

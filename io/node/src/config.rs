@@ -78,6 +78,8 @@ pub struct Config {
     /// Addresses of members of a cluster that a new node joins.
     #[cfg(feature = "join")]
     pub join: Vec<String>,
+    /// The token with which a node that has neither a secret nor a certificate asks to join.
+    pub join_token: Option<String>,
     /// Addresses at which other members may be, if the addresses that this node knows are out of
     /// date.
     pub peers: Vec<String>,
@@ -170,6 +172,7 @@ impl Config {
             initial_members: Vec::new(),
             #[cfg(feature = "join")]
             join: Vec::new(),
+            join_token: None,
             joined: None,
             cluster_secret: None,
             insecure: false,

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering::Relaxed;
 
+use drey_core::format::FORMAT;
 use drey_core::limits::REQUESTS_PENDING_MAX;
 use drey_core::operation::{GroupStatus, LimitStatus, ShardStatus};
 use drey_core::system::{Member, Vote};
-use drey_core::wire::format::FORMAT;
 use drey_core::wire::outbox::OUTBOX_BYTES_MAX;
 use drey_core::{DiskSpace, DiskSpaceLevel, NodeId, ShardId};
 
@@ -33,7 +33,7 @@ pub struct NodeStatus {
     pub reachable: Vec<NodeId>,
     /// The programs of this node and those peers.
     pub programs: BTreeMap<NodeId, Program>,
-    /// The format of the cluster's data: see [`drey_core::wire::format`].
+    /// The format of the cluster's data: see [`drey_core::format`].
     pub format: u16,
     /// All groups in order, each with its shard.
     pub groups: Vec<(ShardId, GroupStatus)>,

@@ -9,11 +9,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use drey_core::archive::{self, Writer, is_unfinished};
+use drey_core::archive;
+use drey_core::archive::Writer;
 use drey_core::name::BucketName;
 use drey_core::placement::{SYSTEM_GROUP, all_groups, group_of};
 use drey_core::shipping::{ClockStep, Located, ObjectError, Progress, Unreachable, Until};
 use drey_core::system::Identities;
+use drey_core::unfinished_buckets::is_unfinished;
 use drey_core::{GroupId, Version};
 
 use crate::replay::{Replayed, Replayer};

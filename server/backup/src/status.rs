@@ -1,10 +1,11 @@
 //! How far the backup of all groups has come, as one node has heard.
 
+use drey_core::format::FORMAT_WITH_FORKS;
 use drey_core::placement::all_groups;
 use drey_core::printable::printable;
-use drey_core::shipping::{Coverage, Destination, Progress, Published, Span};
+use drey_core::shipping::{Coverage, Progress, Published, Span};
+use drey_core::system::Destination;
 use drey_core::system::{BackupSetting, BackupState};
-use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_node::NodeHandle;
 
 use crate::{locked, now_ms};

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 use std::sync::OnceLock;
 
-use drey_core::wire::format::FORMAT;
+use drey_core::format::FORMAT;
 use serde::Serialize;
 
 use crate::context::exit_code;

@@ -10,11 +10,11 @@ use std::future::pending;
 use std::time::Duration;
 
 use bytes::Bytes;
+use drey_core::format::FORMAT_WITH_BOUNDS;
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::ReadMode::Linearizable;
 use drey_core::operation::keyspace::{Header, Query, SortField};
 use drey_core::operation::{Comparison, KeyValue, Operand, Relation, Transaction, TransactionOp, TransactionResult};
-use drey_core::wire::format::FORMAT_WITH_BOUNDS;
 use drey_core::{Error, Version};
 use drey_node::runtime;
 use drey_service::budgets::Held;

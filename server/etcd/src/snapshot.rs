@@ -6,7 +6,7 @@ use drey_core::operation::ReadMode;
 use drey_core::operation::keyspace::{Lease, Query};
 use drey_core::system::Permission;
 use drey_core::{Error, Version};
-use drey_etcd_api::{EmptyRequest, SnapshotPartResponse};
+use drey_etcd_api::{EmptyRequest, SnapshotResponse};
 use drey_etcd_files::SnapshotWriter;
 use drey_service::keys::described::name_filled_buckets;
 use drey_service::keyspace::Keyspace;
@@ -212,6 +212,6 @@ impl Responder for Snapshot {
         let blob = self.unsent.split_to(self.unsent.len().min(BLOB_BYTES_MAX));
         // The checksum comes after the database, and is not counted.
         self.remaining_bytes = self.remaining_bytes.saturating_sub(blob.len() as u64);
-        self.context.part(SnapshotPartResponse { remaining_bytes: self.remaining_bytes, blob }).await
+        self.context.part(SnapshotResponse { remaining_bytes: self.remaining_bytes, blob }).await
     }
 }

@@ -4,9 +4,9 @@ use drey_client::proto::{
     Bucket, BucketImport, CreateBucketRequest, CreateBucketResponse, DescribeBucketRequest, DropBucketRequest,
     DropBucketResponse, ListBucketsRequest, ListBucketsResponse, ProtectRequest, ProtectResponse, UpdateBucketRequest,
 };
-use drey_core::machine::settings::{LimitsChange, Policy};
 use drey_core::name::BucketName;
 use drey_core::operation::bucket_state::BucketState;
+use drey_core::operation::policy::{LimitsChange, Policy};
 use drey_core::operation::replication::ImportInfo;
 use drey_core::{Error, Version};
 use drey_node::calls::protection;

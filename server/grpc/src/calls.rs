@@ -7,8 +7,8 @@ use drey_client::proto::{
     ExpireResponse, GetManyRequest, GetManyResponse, GetRequest, GetResponse, OpenSessionRequest, OpenSessionResponse,
     PutRequest, PutResponse, ScanChunk, ScanRequest, TxnRequest, TxnResponse,
 };
-use drey_core::machine::eviction::mark_default_ttls;
 use drey_core::name::{BucketName, Key};
+use drey_core::operation::ttl_flags::mark_default_ttls;
 use drey_core::operation::{Entry, Moment, Write, WriteId};
 use drey_core::printable::printable;
 use drey_core::{Error, Version, ViewId};

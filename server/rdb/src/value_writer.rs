@@ -47,7 +47,6 @@ impl<B: Read + Write + Seek> ValueWriter<B> {
             (Kind::Stream, Dialect::Redis6) => STREAM,
             (Kind::Stream, _) => STREAM_WITH_ACTIVITY,
             (Kind::Bitmap, _) => STRING,
-            (kind, _) => return Err(Error::Unknown(format!("the type {}", kind.name()))),
         });
         if expires && form == HASH {
             return Err(Error::ExpiringFields);

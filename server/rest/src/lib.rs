@@ -10,6 +10,7 @@
 //! - [`mod@answer`] has the replies, and [`events`] those without an end;
 //! - [`dashboard`] is the page for browsers;
 //! - [`rpc`] and [`http_api`] carry the calls of other protocols, and [`hangup`] ends them with their connection;
+//! - [`spelling`] gives the headers of their responses the capitals that their clients expect;
 //! - [`openapi`] describes the calls, from the same table and types;
 //! - [`hosts`] and [`origin`] decide which web pages may call.
 
@@ -31,6 +32,7 @@ mod refusal;
 mod request;
 mod routes;
 mod rpc;
+mod spelling;
 mod values;
 
 use http_body_util::Full;
@@ -45,7 +47,7 @@ use drey_service::rpc::{Format, Route, Router};
 use drey_service::{Backend, BoxedBody, Call, Caller, Client, Protocol, Socket, large_json};
 use futures_lite::future::{self, BoxedLocal};
 use http::request::Parts;
-use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http::{HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use hyper::body::{Body, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -115,8 +117,6 @@ pub fn serve_with(
         .max_buf_size(BUFFER_BYTES_MAX)
         // A client can close its sending side, as `nc -N` does, and still wait for its replies.
         .half_close(true)
-        // Some clients of Consul and etcd compare names such as `X-Consul-Index` letter by letter.
-        .title_case_headers(true)
         .serve_connection(HyperIo::new(stream.clone()), service);
     Box::pin(future::or(connection, async move {
         stream.hangup().await;
@@ -143,13 +143,7 @@ pub fn serve_monitor(
     });
     let mut builder = http1::Builder::new();
     builder.timer(HyperTimer).header_read_timeout(HEADERS_TIMEOUT).max_buf_size(BUFFER_BYTES_MAX);
-    Box::pin(
-        builder
-            .title_case_headers(true)
-            .half_close(true)
-            .keep_alive(false)
-            .serve_connection(HyperIo::new(stream), service),
-    )
+    Box::pin(builder.half_close(true).keep_alive(false).serve_connection(HyperIo::new(stream), service))
 }
 
 /// Answers one request on a connection that another protocol serves, such as HTTP/2.
@@ -200,6 +194,7 @@ fn call_of(
 /// Answers any request.
 async fn answer(call: &Call, route: Claimed, head: Parts, mut body: Incoming) -> Response<ReplyBody> {
     let api = if let Claimed::Http(api) = route { Some(api) } else { None };
+    let is_rest = matches!(route, Claimed::Rest);
     let admitted = hosts::check(call, &head).and_then(|()| origin::check(&head, call.client().cors_origins()));
     let (origin, answered) = match admitted {
         Err(refusal) => (None, Err(refusal)),
@@ -219,6 +214,9 @@ async fn answer(call: &Call, route: Claimed, head: Parts, mut body: Incoming) ->
     let mut response = response_of(call, &head, answered);
     if let Some(origin) = origin {
         origin.allow(&head, response.headers_mut());
+    }
+    if !is_rest && head.version < Version::HTTP_2 {
+        spelling::capitalize_headers(&mut response);
     }
     response
 }

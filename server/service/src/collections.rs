@@ -3,7 +3,8 @@
 //! types, so core defines them.
 
 use drey_client::proto;
-pub use drey_core::collection::{Cell, Collection, Element, Failure, Kind, Part, Scored, Summary, check_count, stream};
+pub use drey_core::collection::{Cell, Collection, Element, Kind, Part, Scored, Summary, check_count, stream};
+pub use drey_core::error::failure::Failure;
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{Entry, ReadMode};
 use drey_core::{Error, Version};

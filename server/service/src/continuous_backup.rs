@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use drey_backup::{ObjectError, Place, Probe, PublicKeys};
 use drey_client::proto::{CheckBackupPlaceRequest, RecordVerificationRequest, SetBackupRequest, SetBackupResponse};
+use drey_core::format::FORMAT_WITH_BOUNDS;
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Write};
 use drey_core::printable::printable;
 use drey_core::system::{BackupChange, BackupSetting};
-use drey_core::wire::format::FORMAT_WITH_BOUNDS;
 use drey_core::{Error, NodeId};
 use drey_node::calls::buckets::join_all;
 use drey_node::calls::requests::{FromReply, MembersReply};

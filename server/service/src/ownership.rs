@@ -8,9 +8,9 @@
 use std::cell::RefCell;
 use std::collections::HashMap;
 
+use drey_core::format::FORMAT_WITH_OWNERS;
+use drey_core::operation::cost::Cost;
 use drey_core::operation::{Command, Operation, Owner, Reply, Write, WriteId};
-use drey_core::scheduler::cost::Cost;
-use drey_core::wire::format::FORMAT_WITH_OWNERS;
 use drey_core::{Error, GroupId};
 use drey_node::node::instruments::identity_connections_max;
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drey_core::LogIndex;
 use drey_core::collection::Kind;
-use drey_core::executor::TaskPosition;
+use drey_core::collection::operation::TaskPosition;
 use prost::Message;
 
 use crate::budgets::script_time::{SCRIPT_TIME_DEFAULT, SCRIPT_TIME_MAX};

@@ -5,7 +5,10 @@ use std::fmt;
 use std::io;
 use std::time::Duration;
 
+use drey_consul::ConsulApi;
 use drey_node::{TooManyConnections, runtime};
+use drey_service::http_api::HttpApi;
+use drey_service::rpc::Format;
 use futures_lite::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, future};
 
 use super::protocol::{self, Protocol, Rewound};
@@ -87,7 +90,7 @@ pub(super) async fn refuse_as<S: AsyncRead + AsyncWrite + Unpin>(
             send_and_close(stream, ALIVE).await;
         }
         Ok((Protocol::Http1, stream)) => {
-            let response = unavailable(why);
+            let response = unavailable(why, is_for_etcd_or_consul(stream.first_bytes()));
             send_and_close(stream, response.as_bytes()).await;
         }
         Ok((Protocol::Text, stream)) => {
@@ -137,14 +140,27 @@ fn go_away(reason: &Reason) -> Vec<u8> {
     bytes
 }
 
-/// Returns the response of HTTP/1.
-fn unavailable(reason: &Reason) -> String {
+/// Returns whether the first bytes of HTTP/1 begin a call of etcd's API or of Consul's.
+fn is_for_etcd_or_consul(first: &[u8]) -> bool {
+    let target = first.split(|byte| *byte == b' ').nth(1).unwrap_or_default();
+    let Ok(request) = hyper::Request::get(target).body(()) else { return false };
+    let (mut head, ()) = request.into_parts();
+    drey_etcd::route(Format::Json, head.uri.path(), &mut head.headers).is_some() || ConsulApi.claims(&mut head)
+}
+
+/// Returns the response of HTTP/1. The clients of etcd and Consul expect capitals in the names of headers.
+fn unavailable(reason: &Reason, has_capitals: bool) -> String {
     let (_, status, code) = reason.codes();
     let retry = matches!(reason, Reason::Full(_) | Reason::DiskFull);
     let error = serde_json::json!({ "error": { "code": code, "message": reason.to_string(), "retry": retry } });
     let body = format!("{error}\n");
+    let [content_type, length, connection] = if has_capitals {
+        ["Content-Type", "Content-Length", "Connection"]
+    } else {
+        ["content-type", "content-length", "connection"]
+    };
     format!(
-        "HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}",
+        "HTTP/1.1 {status}\r\n{content_type}: application/json\r\n{length}: {}\r\n{connection}: close\r\n\r\n{body}",
         body.len()
     )
 }

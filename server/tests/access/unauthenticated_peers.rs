@@ -8,7 +8,7 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use drey_client::Client;
-use drey_core::wire::format::{FORMAT, FORMAT_OLDEST};
+use drey_core::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::wire::handshake::{FIXED_BYTES, Hello, Refusal, RefusalDuration};
 use drey_core::{ClusterId, Incarnation, NodeId};
 

@@ -461,7 +461,7 @@ fn on_terminal(cluster: &Cluster, line: &str) -> String {
 #[test]
 fn the_version_names_the_data_format() {
     let home = Home::new();
-    let format = drey_core::wire::format::FORMAT;
+    let format = drey_core::format::FORMAT;
     let line = home.drey("--version").done().text().trim().to_owned();
     assert!(line.starts_with(&format!("drey {} (", env!("CARGO_PKG_VERSION"))), "{line}");
     assert!(line.ends_with(&format!("data format {format})")), "{line}");

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use drey_client::proto::{InviteRequest, JoinRequest};
 use drey_client::{Client, Code};
-use drey_core::wire::format::FORMAT;
+use drey_core::format::FORMAT;
 
 use crate::support::ports::reserve_address;
 use crate::support::processes::Cluster;

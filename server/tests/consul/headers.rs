@@ -29,10 +29,10 @@ fn request(line: &str, headers: &str, body: &str) -> String {
 }
 
 #[test]
-fn all_apis_have_capitals_on_a_shared_connection() {
+fn each_api_keeps_its_spelling_on_a_shared_connection() {
     let site = Site::start();
     site.write("PUT /v1/kv/a", "1");
-    let rest = ("GET /v1/buckets/none", "", "", sorted(&[JSON]));
+    let rest = ("GET /v1/buckets/none", "", "", sorted(&["content-length content-type date"]));
     let rows = [
         rest.clone(),
         ("GET /v1/kv/a", "", "", sorted(&[JSON, READ])),
@@ -75,13 +75,17 @@ fn headers_have_capitals_in_http_1_0() {
 }
 
 #[test]
-fn a_refused_connection_has_capitals() {
+fn a_refused_connection_has_the_spelling_of_its_api() {
     let only_for_redis: SocketAddr = reserve_address().parse().unwrap();
     let cluster = Cluster::start_single_with(&["--sentinel-port", &only_for_redis.port().to_string()]);
     Client::connect_to(cluster.address(0).parse().unwrap());
-    for line in ["GET /v1/kv/a", "POST /v3/kv/range", "GET /v1/buckets"] {
+    for (line, expected) in [
+        ("GET /v1/kv/a", "Connection Content-Length Content-Type"),
+        ("POST /v3/kv/range", "Connection Content-Length Content-Type"),
+        ("GET /v1/buckets", "connection content-length content-type"),
+    ] {
         let mut client = Client::connect_at_once(only_for_redis);
         client.send(request(line, "", "").as_bytes());
-        assert_eq!(next_names(&mut client), sorted(&["Connection Content-Length Content-Type"]), "{line}");
+        assert_eq!(next_names(&mut client), sorted(&[expected]), "{line}");
     }
 }

@@ -58,7 +58,7 @@ fn archives(are_of_releases: bool) -> Vec<PathBuf> {
     let files = |directory: &Path| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
     let is_of_release = |path: &Path| {
         let format = path.file_name().unwrap().to_str().unwrap().strip_prefix("format-");
-        format.is_none_or(|format| format.starts_with(&drey_core::wire::format::FORMAT.to_string()))
+        format.is_none_or(|format| format.starts_with(&drey_core::format::FORMAT.to_string()))
     };
     let all = files(Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../tests/compat")));
     let versions = all.filter(|path| path.is_dir() && is_of_release(path) == are_of_releases);

@@ -12,8 +12,8 @@ use std::process::Command;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use drey_client::Client;
+use drey_core::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::raft::Message;
-use drey_core::wire::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::wire::handshake::{FIXED_BYTES, Hello};
 use drey_core::wire::{Body, Envelope, frame};
 use drey_core::{ClusterId, GroupId, Incarnation, NodeId};

@@ -22,7 +22,7 @@ impl Events {
         write!(stream, "GET {target} HTTP/1.1\r\nhost: drey\r\n{headers}\r\n").unwrap();
         let mut events = Events { stream, text: String::new() };
         events.read_until("\n\n");
-        assert!(events.text.contains("X-Accel-Buffering: no"), "nginx would hold the events back: {}", events.text);
+        assert!(events.text.contains("x-accel-buffering: no"), "nginx would hold the events back: {}", events.text);
         events
     }
 

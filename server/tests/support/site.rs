@@ -57,7 +57,7 @@ impl Site {
     pub(crate) fn wait_for_format(&self) {
         until("the cluster has the newest format", || {
             let line = format!("--server {} --timeout 30s --output json cluster", self.address());
-            self.home.drey(&line).done().json()["format"] == drey_core::wire::format::FORMAT
+            self.home.drey(&line).done().json()["format"] == drey_core::format::FORMAT
         });
     }
 

@@ -1,10 +1,9 @@
 //! The invariants of continuous backups.
 
 use drey_core::GroupId;
+use drey_core::machine::entry::Position;
 use drey_core::placement::all_groups;
-use drey_core::shipping::{
-    Coverage, Forks, InFork, Inventory, Located, Manifest, Objects, Plan, Position, Replay, Until,
-};
+use drey_core::shipping::{Coverage, Forks, InFork, Inventory, Located, Manifest, Objects, Plan, Replay, Until};
 use drey_core::store::MemoryStore;
 
 use super::store::Plain;

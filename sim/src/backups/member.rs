@@ -5,9 +5,9 @@ use std::sync::{Mutex, MutexGuard};
 
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::shipping::{
-    Destination, GroupFolder, InFork, Leader, ObjectError, Progress, Published, Publisher, Shipped, Shipper, Wanted,
-    Writer,
+    GroupFolder, InFork, Leader, ObjectError, Progress, Published, Publisher, Shipped, Shipper, Wanted, Writer,
 };
+use drey_core::system::Destination;
 use drey_core::{GroupId, Term};
 
 use super::Backups;

@@ -11,9 +11,11 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use drey_core::machine::entry::Position;
 use drey_core::operation::Write;
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
-use drey_core::shipping::{Destination, GroupFolder, InFork, Leader, ObjectError, Origin, Position, Tail};
+use drey_core::shipping::{GroupFolder, InFork, Leader, ObjectError, Origin, Tail};
+use drey_core::system::Destination;
 use drey_core::system::{BackupChange, BackupSetting};
 use drey_core::{GroupId, LogIndex, Term};
 

@@ -1,8 +1,10 @@
 //! A second writer: the copy of a member, which runs for a while as a cluster of its own. It may keep its backup for
 //! only a second, and no restore accepts its bases.
 
+use drey_core::machine::entry::Position;
 use drey_core::placement::all_groups;
-use drey_core::shipping::{Base, Destination, Leader, ObjectError, Origin, Position, Tail};
+use drey_core::shipping::{Base, Leader, ObjectError, Origin, Tail};
+use drey_core::system::Destination;
 use drey_core::{LogIndex, Term};
 
 use super::checks::ONE_WRITER;

@@ -4,9 +4,6 @@
 use super::Violation;
 use crate::workloads::ttl_keys::{KeyOperation, LATE_MS_MAX, Seen, TimedCall, TtlKeys};
 
-// The name of earlier releases.
-pub use self::WALL_CLOCK_SKEW_MS_MAX as RIGHT_WALLS_DIFFER_MS_MAX;
-
 /// The invariant that no key disappears before its TTL has passed.
 pub const EARLY: &str = "nothing expires early";
 /// The invariant that an expired key does not return.

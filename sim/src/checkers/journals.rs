@@ -7,9 +7,6 @@ use std::collections::BTreeMap;
 use super::Violation;
 use crate::workloads::journal::{Appended, Event};
 
-// The name of earlier releases.
-pub use self::UNEXPECTED_ENTRY as STRANGE;
-
 /// The invariant that no acknowledged entry is missing.
 pub const LOST: &str = "no entry is lost";
 /// The invariant that there are no duplicate or refused entries.

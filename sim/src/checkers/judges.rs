@@ -1,16 +1,16 @@
-//! Gives each committed entry to the [reference model](drey_core::model), and compares the replies and
+//! Gives each committed entry to the [reference model](drey_model), and compares the replies and
 //! the contents of the replicas with what it predicts.
 
 use std::collections::BTreeMap;
 
 use drey_core::machine::Machine;
-use drey_core::model::{Judge, Tally};
+use drey_core::machine::apply::Committed;
 use drey_core::operation::Reply;
 use drey_core::placement::all_groups;
-use drey_core::storage_jobs::Committed;
 use drey_core::store::Read;
 use drey_core::system::Founder;
 use drey_core::{Error, GroupId, LogIndex, NodeId};
+use drey_model::{Judge, Tally};
 
 use super::Violation;
 use crate::plan::Plan;

@@ -11,9 +11,6 @@ use std::collections::BTreeMap;
 use super::Violation;
 use crate::checkers::history::{Call, History, ObjectId, Operation, Outcome, Slot, Step, ValueId};
 
-// The name of earlier releases.
-pub use self::UNWRITTEN_VALUE as NOWHERE;
-
 /// The invariant that local reads return only values that were written.
 pub const UNWRITTEN_VALUE: &str = "a local read shows only what was written";
 /// The invariant that a node's copy never becomes older.

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use drey_core::machine::apply::Committed;
 use drey_core::raft::Configuration;
-use drey_core::storage_jobs::Committed;
 use drey_core::system::{Member, Members, Vote};
 use drey_core::{GroupId, LogIndex, NodeId, Term};
 

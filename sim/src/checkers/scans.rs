@@ -9,9 +9,6 @@ use drey_core::GroupId;
 use super::Violation;
 use crate::checkers::history::{Call, History, OBJECT_KEYS_MAX, ObjectId, Operation, Outcome, Slot};
 
-// The name of earlier releases.
-pub use self::INVARIANT as LAW;
-
 /// The invariant that this file checks.
 pub const INVARIANT: &str = "a scan shows one state";
 

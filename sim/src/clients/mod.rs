@@ -36,8 +36,6 @@ use crate::world::shared::Shared;
 
 use routed::LibraryClient;
 
-// The names of earlier releases.
-pub use self::{PendingRequest as Asked, WorkloadClient as Follower};
 pub use workload_clients::WorkloadClient;
 
 /// A request in transit.

@@ -10,9 +10,6 @@ use drey_core::{Incarnation, NodeId};
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-// The names of earlier releases.
-pub use self::{DiskLossOutcome as Aftermath, OperatorState as Doing};
-
 /// The operator adds no members beyond this number.
 const MEMBERS_WANTED_MAX: usize = 5;
 /// The operator removes no members below this number.

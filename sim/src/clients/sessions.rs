@@ -8,9 +8,6 @@ use drey_core::operation::keyspace::Refusal;
 use drey_core::operation::{Operation, Reply, WriteId};
 use drey_core::{Error, GroupId};
 
-// The name of earlier releases.
-pub use self::RetryableWrite as Repeatable;
-
 /// The most attempts of a write. After that, its outcome is unknown.
 const ATTEMPTS_MAX: u32 = 4;
 

@@ -1,8 +1,8 @@
 //! The clients of the workloads. This file connects them to [`crate::workloads`].
 
+use drey_core::format::FORMAT;
 use drey_core::operation::{Command, Operation, ReadOp, Reply, WriteId};
 use drey_core::placement::SYSTEM_GROUP;
-use drey_core::wire::format::FORMAT;
 use drey_core::{Error, NodeId, RequestId};
 
 use super::{Clients, State, Task};

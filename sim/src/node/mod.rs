@@ -13,11 +13,11 @@ pub mod store;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use drey_core::format::FORMAT;
 use drey_core::name::BucketName;
 use drey_core::placement::shard_of;
 use drey_core::storage_jobs::visit_divergent_data;
 use drey_core::store::{Store, WriteSet};
-use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
 use drey_core::{ClusterId, DiskSpace, GroupId, Incarnation, NodeId, Tick};
 
@@ -33,9 +33,6 @@ use crate::plan::{Plan, SHARDS_MAX, StoragePlan};
 use crate::rng::Rng;
 use crate::timeline::{Event, EventKind, Topic};
 use crate::world::shared::Shared;
-
-// The names of earlier releases.
-pub use self::{CrashKind as Death, CrashPoint as Behind, PlannedCrash as Doom};
 
 /// The id of the cluster.
 pub const CLUSTER: ClusterId = ClusterId(0x5eed);

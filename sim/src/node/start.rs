@@ -2,12 +2,12 @@
 //! node does.
 
 use drey_core::config::Config;
+use drey_core::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::log::RecoveredLog;
 use drey_core::placement::all_groups;
 use drey_core::recovery::lost_store::Positions;
 use drey_core::store::StoreError;
 use drey_core::system::Founder;
-use drey_core::wire::format::{FORMAT, FORMAT_OLDEST};
 use drey_core::{RecoverError, ShardId, start_shard};
 
 use super::{CLUSTER, Clock, Node};

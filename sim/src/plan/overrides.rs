@@ -8,10 +8,6 @@ use clap::{Args, ValueEnum};
 
 use crate::plan::{Plan, TargetedFaultPlan};
 
-// The name of earlier releases.
-#[cfg(feature = "mutations")]
-pub use self::MutationGuard as Mutated;
-
 /// A part of a plan that `--without` removes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Feature {
@@ -320,7 +316,7 @@ impl fmt::Display for Overrides {
 /// Refuses a number that no mutation has. Otherwise, the run would pass without a bug.
 #[cfg(feature = "mutations")]
 fn parse_mutation(text: &str) -> Result<u8, &'static str> {
-    let is_planted = |number: &u8| crate::search::planted_bugs::all_bugs().any(|bug| bug.number == *number);
+    let is_planted = |number: &u8| crate::search::planted_bugs::with_number(*number).is_some();
     text.parse().ok().filter(is_planted).ok_or("no planted bug has this number")
 }
 
@@ -340,8 +336,8 @@ impl Overrides {
     /// Plants the mutation, if there is one, for this thread, until the returned guard is dropped.
     pub fn mutate(&self) -> Option<MutationGuard> {
         let number = self.mutation?;
-        let bug = crate::search::planted_bugs::all_bugs().find(|bug| bug.number == number)?;
-        drey_core::mutation::switch::set_mutation(Some(bug.number));
+        let bug = crate::search::planted_bugs::with_number(number)?;
+        drey_core::mutation::set(Some(bug.mutation));
         Some(MutationGuard)
     }
 }

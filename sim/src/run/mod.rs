@@ -4,10 +4,10 @@
 mod backups;
 pub mod report;
 
+use drey_core::format::FORMAT;
 use drey_core::operation::Operation;
 use drey_core::placement::all_groups;
 use drey_core::system::SystemWrite;
-use drey_core::wire::format::FORMAT;
 
 use crate::checkers::false_replies::FalseReply;
 use crate::checkers::history::ObjectId;

@@ -1,11 +1,11 @@
 //! Scenarios in which links fail in one direction, flap or fill up, while no node fails. They compare what each node says
 //! about its readiness with what it serves.
 
+use drey_core::format::FORMAT;
 use drey_core::knobs::Knob;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Operation, Write};
 use drey_core::placement::all_groups;
-use drey_core::wire::format::FORMAT;
 use drey_core::wire::outbox::OUTBOX_BYTES_MAX;
 
 use super::{PROGRESS_MS_MAX, add_puts};

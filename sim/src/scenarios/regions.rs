@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use drey_core::format::FORMAT;
 use drey_core::knobs::Knob;
 use drey_core::name::BucketName;
 use drey_core::operation::Write;
@@ -10,7 +11,6 @@ use drey_core::placement::all_groups;
 use drey_core::system::regions::RegionChange;
 use drey_core::system::{Members, Vote};
 use drey_core::wire::fence::{Fence, FenceVerdict};
-use drey_core::wire::format::FORMAT;
 use drey_core::wire::handshake::{Hello, Refusal, RefusalDuration};
 use drey_core::{ClusterId, Incarnation, LogIndex, NodeId};
 

@@ -1,13 +1,12 @@
-//! Proves that the simulator finds bugs: plants each of [`all_bugs`], and runs seeds until
+//! Proves that the simulator finds bugs: plants each of the [`PlantedBug`]s, and runs seeds until
 //! one breaks the bug's invariant.
 
-use drey_core::mutation::Mutation;
-use drey_core::mutation::switch::set_mutation;
+use drey_core::mutation::{self, Mutation};
 
 use crate::checkers::Violation;
 use crate::driver::DriverKind;
 use crate::run::run;
-use crate::search::planted_bugs::{NumberedBug, PLANTED_BUGS, all_bugs};
+use crate::search::planted_bugs::PlantedBug;
 use crate::search::pool;
 use crate::trace::Text;
 
@@ -24,28 +23,10 @@ enum Outcome {
     FailsWithoutBug(Violation),
 }
 
-/// Returns the mutations with these numbers, or all if there are no numbers, but at most `count_max`.
-pub fn chosen(numbers: &[u8], count_max: Option<usize>) -> Vec<Mutation> {
-    let all = PLANTED_BUGS.iter().map(|bug| bug.mutation);
-    let wanted = all.filter(|mutation| numbers.is_empty() || numbers.contains(&mutation.number()));
-    wanted.take(count_max.unwrap_or(usize::MAX)).collect()
-}
-
-/// Like [`all_found`] for all bugs, but only with their known seeds.
-pub fn all_regressions_found(threads: usize) -> bool {
-    are_found(&all_bugs().collect::<Vec<_>>(), &[], threads)
-}
-
-/// Like [`are_found`], for the bugs with these mutations.
-pub fn all_found(mutations: &[Mutation], seeds: &[u64], threads: usize) -> bool {
-    let bugs = all_bugs().filter(|bug| mutations.iter().any(|mutation| mutation.number() == bug.number));
-    are_found(&bugs.collect::<Vec<_>>(), seeds, threads)
-}
-
 /// Plants each bug, and prints a table of the seeds that find them. A change of core gives a seed
 /// other races. So if a bug's known seed misses it, `seeds` are searched. Returns false if a bug
 /// was not found, or if a seed fails without its bug.
-pub fn are_found(bugs: &[NumberedBug], seeds: &[u64], threads: usize) -> bool {
+pub fn are_found(bugs: &[PlantedBug], seeds: &[u64], threads: usize) -> bool {
     // A panic is one way to find a bug.
     std::panic::set_hook(Box::new(|_| {}));
     let mut outcomes = Vec::new();
@@ -73,14 +54,14 @@ pub fn are_found(bugs: &[NumberedBug], seeds: &[u64], threads: usize) -> bool {
             }
             Some((_, Outcome::Missed(_))) | None => format!("**not found** by {} seeds", seeds.len()),
         };
-        println!("| {} | {} | {} | {seed} |", bug.number, bug.text, bug.invariant);
+        println!("| {} | {} | {} | {seed} |", bug.mutation.number(), bug.mutation.text(), bug.invariant);
     }
     println!("\nfound {found} of {} planted bugs", bugs.len());
     found == bugs.len()
 }
 
 /// Returns the first seed that does not miss the bug. It does not depend on the number of threads.
-fn search(bug: NumberedBug, seeds: &[u64], threads: usize) -> Option<(u64, Outcome)> {
+fn search(bug: PlantedBug, seeds: &[u64], threads: usize) -> Option<(u64, Outcome)> {
     let mut results = Vec::new();
     pool::each(
         seeds.iter().copied(),
@@ -90,7 +71,7 @@ fn search(bug: NumberedBug, seeds: &[u64], threads: usize) -> Option<(u64, Outco
             match outcome {
                 Outcome::Missed(None) => {}
                 Outcome::Missed(Some(other)) => {
-                    eprintln!("    bug {}, seed {seed} breaks another invariant: {}", bug.number, other.law);
+                    eprintln!("    bug {}, seed {seed} breaks another invariant: {}", bug.mutation.number(), other.law);
                 }
                 outcome => results.push((seed, outcome)),
             }
@@ -101,8 +82,8 @@ fn search(bug: NumberedBug, seeds: &[u64], threads: usize) -> Option<(u64, Outco
     results.into_iter().min_by_key(|(seed, _)| *seed)
 }
 
-fn try_seed(bug: NumberedBug, seed: u64) -> Outcome {
-    match verdict(seed, Some(bug.number)) {
+fn try_seed(bug: PlantedBug, seed: u64) -> Outcome {
+    match verdict(seed, Some(bug.mutation)) {
         Err(violation) if violation.law == bug.invariant => {
             verdict(seed, None).map_or_else(Outcome::FailsWithoutBug, |()| Outcome::Found)
         }
@@ -111,10 +92,10 @@ fn try_seed(bug: NumberedBug, seed: u64) -> Outcome {
 }
 
 /// Runs a seed with a mutation, or with none.
-fn verdict(seed: u64, mutation: Option<u8>) -> Result<(), Violation> {
-    set_mutation(mutation);
+fn verdict(seed: u64, planted: Option<Mutation>) -> Result<(), Violation> {
+    mutation::set(planted);
     let report = run(seed, DriverKind::Queue, Text::None);
-    set_mutation(None);
+    mutation::set(None);
     report.verdict
 }
 

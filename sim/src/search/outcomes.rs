@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use drey_core::model::all_outcomes;
+use drey_model::all_outcomes;
 
 use super::pool;
 use crate::driver::DriverKind;

@@ -1,6 +1,6 @@
 //! The invariant that each planted bug breaks, and the invariants that have no planted bug.
 
-use drey_core::mutation::{ExtraMutation, Mutation};
+use drey_core::mutation::Mutation;
 
 use crate::checkers::judges::{CONTENTS, ENTRIES};
 
@@ -79,73 +79,52 @@ pub const PLANTED_BUGS: &[PlantedBug] = &[
     bug(Mutation::BufferNotRead, "a collection has the elements of its model", 4),
     bug(Mutation::LargeWriteHalved, ENTRIES, 28),
     bug(Mutation::FailedPredecessorIgnored, ENTRIES, 84),
-];
-
-/// The bugs whose mutations a [`PlantedBug`] cannot name, each with its invariant and its seed.
-const EXTRA_BUGS: &[(ExtraMutation, &str, u64)] = &[
-    (ExtraMutation::VoterLeavesDuringCopy, "a running voter stays until its replacement has the data", 40),
-    (ExtraMutation::StalledReplicaKeepsWatches, "a watch gets each change, or ends", 8),
-    (ExtraMutation::SegmentLosesCommands, "a restore to an index has the group's state at that index", 10),
-    (ExtraMutation::MissingSegmentIgnored, "a restore skips no object in silence", 81),
-    (ExtraMutation::RetentionIgnoresKeep, "retention removes nothing that is needed or foreign", 6),
-    (ExtraMutation::TruncatedLogNeverShipped, "the backup of a calm cluster becomes complete", 106),
-    (ExtraMutation::SecondWriterIgnored, "a fork of the backup has one writer at a time", 5),
-    (ExtraMutation::UnsavedProgressPromised, "each time that the status calls restorable is restorable", 6),
-    (ExtraMutation::ClockStepsIgnored, "a wrong clock cuts no restore short in silence", 87),
-    (ExtraMutation::PredecessorTakenForRival, "the backup of an undisturbed cluster does not fork", 5),
-    (ExtraMutation::JobsOfGroupReordered, "the storage jobs of a group keep their order", 1),
-    (ExtraMutation::ViewShowsLongJob, "no view shows a part of a long job", 0),
-    (ExtraMutation::PersistWaitsForLongJob, "a persist does not wait for a long job", 0),
-    (ExtraMutation::ProtectionStays, ENTRIES, 0),
-    (ExtraMutation::ImportedKeysExpire, "an importing bucket has the data of its offset", 0),
-    (ExtraMutation::ImportTakesOtherWrites, ENTRIES, 0),
-    (ExtraMutation::ImportRepeatsSteps, ENTRIES, 0),
-    (ExtraMutation::DefaultTtlEvicted, ENTRIES, 8),
-    (ExtraMutation::HeldLockAcquired, ENTRIES, 37),
-    (ExtraMutation::LockDelayIgnored, ENTRIES, 0),
-    (ExtraMutation::RestartingVoterLeaves, "a leaving voter that restarts is not taken for dead", 25),
-    (ExtraMutation::ChangeNeedsNoQuorum, "a change of the voters leaves a quorum that has the data", 14),
-    (ExtraMutation::CopyRestoredByDefault, "a restore takes the fork of the original by default, or asks", 5),
-    (ExtraMutation::DeletionsNotNoted, "no undelivered pop goes back into a deleted key", 13),
-    (ExtraMutation::CollectionsNotAged, CONTENTS, 0),
-    (ExtraMutation::HeartbeatsWaitBehindData, "neither load nor an election makes a node unready", 23),
-    (ExtraMutation::HeardLeaderIsInReach, "a ready node serves every group that has a quorum", 64),
-    (ExtraMutation::UnsteadyLeaderStays, "a leader whose links keep failing is replaced", 37),
-    (ExtraMutation::LinksNotRelayed, "a node that reaches a quorum and has caught up is ready", 27),
-    (ExtraMutation::ReadJoinsAskedBatch, "a read uses no view that was requested before it arrived", 0),
-    (ExtraMutation::LeaderNeedsStandby, "a standby member never delays a write", 92),
-    (ExtraMutation::NobodyIsDemoted, "a planned promotion completes once its faults have ended", 309),
-    (
-        ExtraMutation::LagIgnoresAnswers,
+    bug(Mutation::VoterLeavesDuringCopy, "a running voter stays until its replacement has the data", 40),
+    bug(Mutation::StalledReplicaKeepsWatches, "a watch gets each change, or ends", 8),
+    bug(Mutation::SegmentLosesCommands, "a restore to an index has the group's state at that index", 10),
+    bug(Mutation::MissingSegmentIgnored, "a restore skips no object in silence", 81),
+    bug(Mutation::RetentionIgnoresKeep, "retention removes nothing that is needed or foreign", 6),
+    bug(Mutation::TruncatedLogNeverShipped, "the backup of a calm cluster becomes complete", 106),
+    bug(Mutation::SecondWriterIgnored, "a fork of the backup has one writer at a time", 5),
+    bug(Mutation::UnsavedProgressPromised, "each time that the status calls restorable is restorable", 6),
+    bug(Mutation::ClockStepsIgnored, "a wrong clock cuts no restore short in silence", 87),
+    bug(Mutation::PredecessorTakenForRival, "the backup of an undisturbed cluster does not fork", 5),
+    bug(Mutation::JobsOfGroupReordered, "the storage jobs of a group keep their order", 1),
+    bug(Mutation::ViewShowsLongJob, "no view shows a part of a long job", 0),
+    bug(Mutation::PersistWaitsForLongJob, "a persist does not wait for a long job", 0),
+    bug(Mutation::ProtectionStays, ENTRIES, 0),
+    bug(Mutation::ImportedKeysExpire, "an importing bucket has the data of its offset", 0),
+    bug(Mutation::ImportTakesOtherWrites, ENTRIES, 0),
+    bug(Mutation::ImportRepeatsSteps, ENTRIES, 0),
+    bug(Mutation::DefaultTtlEvicted, ENTRIES, 8),
+    bug(Mutation::HeldLockAcquired, ENTRIES, 37),
+    bug(Mutation::LockDelayIgnored, ENTRIES, 0),
+    bug(Mutation::RestartingVoterLeaves, "a leaving voter that restarts is not taken for dead", 25),
+    bug(Mutation::ChangeNeedsNoQuorum, "a change of the voters leaves a quorum that has the data", 14),
+    bug(Mutation::CopyRestoredByDefault, "a restore takes the fork of the original by default, or asks", 5),
+    bug(Mutation::DeletionsNotNoted, "no undelivered pop goes back into a deleted key", 13),
+    bug(Mutation::CollectionsNotAged, CONTENTS, 0),
+    bug(Mutation::HeartbeatsWaitBehindData, "neither load nor an election makes a node unready", 23),
+    bug(Mutation::HeardLeaderIsInReach, "a ready node serves every group that has a quorum", 64),
+    bug(Mutation::UnsteadyLeaderStays, "a leader whose links keep failing is replaced", 37),
+    bug(Mutation::LinksNotRelayed, "a node that reaches a quorum and has caught up is ready", 27),
+    bug(Mutation::ReadJoinsAskedBatch, "a read uses no view that was requested before it arrived", 0),
+    bug(Mutation::LeaderNeedsStandby, "a standby member never delays a write", 92),
+    bug(Mutation::NobodyIsDemoted, "a planned promotion completes once its faults have ended", 309),
+    bug(
+        Mutation::LagIgnoresAnswers,
         "a standby has every write that was acknowledged before the time that it states",
         160,
     ),
-    (ExtraMutation::QuorumIgnoresFence, "a node of the former region stops when it hears of a forced promotion", 92),
-    (ExtraMutation::StandbyNeedsNoQuorum, "a standby member is not ready without a quorum", 309),
-    (ExtraMutation::PromotionKeepsVersions, "new versions exceed those of the lost members", 92),
-    (ExtraMutation::RolledBackDeletionCounts, "an undelivered pop goes back unless its key was deleted", 47),
+    bug(Mutation::QuorumIgnoresFence, "a node of the former region stops when it hears of a forced promotion", 92),
+    bug(Mutation::StandbyNeedsNoQuorum, "a standby member is not ready without a quorum", 309),
+    bug(Mutation::PromotionKeepsVersions, "new versions exceed those of the lost members", 92),
+    bug(Mutation::RolledBackDeletionCounts, "an undelivered pop goes back unless its key was deleted", 47),
 ];
 
-/// A planted bug with a mutation of either type.
-#[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
-pub struct NumberedBug {
-    /// The number of its mutation.
-    pub number: u8,
-    /// Its description.
-    pub text: &'static str,
-    /// The invariant that it breaks.
-    pub invariant: &'static str,
-    /// A seed that finds it on the queue driver.
-    pub seed: u64,
-}
-
-/// Returns all planted bugs, in the order of their numbers.
-pub fn all_bugs() -> impl Iterator<Item = NumberedBug> {
-    let first = PLANTED_BUGS.iter().map(|bug| (bug.mutation.number(), bug.mutation.text(), bug.invariant, bug.seed));
-    let extra =
-        EXTRA_BUGS.iter().map(|&(mutation, invariant, seed)| (mutation.number(), mutation.text(), invariant, seed));
-    first.chain(extra).map(|(number, text, invariant, seed)| NumberedBug { number, text, invariant, seed })
+/// Returns the planted bug with this number.
+pub fn with_number(number: u8) -> Option<&'static PlantedBug> {
+    PLANTED_BUGS.iter().find(|bug| bug.mutation.number() == number)
 }
 
 #[cfg(test)]
@@ -274,15 +253,15 @@ mod tests {
         let listed: Vec<Mutation> = PLANTED_BUGS.iter().map(|bug| bug.mutation).collect();
         assert_eq!(listed, Mutation::ALL);
         // The reference model judges all data, so its two invariants find many bugs.
-        let others =
-            || all_bugs().map(|bug| bug.invariant).filter(|invariant| ![ENTRIES, CONTENTS].contains(invariant));
+        let others = || {
+            PLANTED_BUGS.iter().map(|bug| bug.invariant).filter(|invariant| ![ENTRIES, CONTENTS].contains(invariant))
+        };
         assert_eq!(others().collect::<BTreeSet<_>>().len(), others().count());
-        assert!(EXTRA_BUGS.iter().map(|(mutation, ..)| mutation).eq(ExtraMutation::ALL));
     }
 
     #[test]
     fn each_invariant_has_a_planted_bug_or_a_reason() {
-        let mut listed: BTreeSet<&str> = all_bugs().map(|bug| bug.invariant).collect();
+        let mut listed: BTreeSet<&str> = PLANTED_BUGS.iter().map(|bug| bug.invariant).collect();
         listed.extend(FalseReply::ALL.iter().map(|reply| reply.law()));
         for (reason, invariants) in WITHOUT_BUG {
             for invariant in *invariants {

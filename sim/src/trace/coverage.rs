@@ -5,7 +5,6 @@
 #[cfg(feature = "mutations")]
 use std::collections::BTreeMap;
 
-use drey_core::model::Tally;
 #[cfg(feature = "mutations")]
 use drey_core::mutation::{Mutation, Reached};
 use drey_core::operation::{Operation, Reply, Request};
@@ -13,6 +12,7 @@ use drey_core::raft::MessageKind;
 use drey_core::storage_jobs::StorageJob;
 use drey_core::wire::{Body, Envelope};
 use drey_core::{Error, Event, Input, Output};
+use drey_model::Tally;
 
 use super::operations::Operations;
 

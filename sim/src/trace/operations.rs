@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 use drey_core::Error;
 use drey_core::codec::Variants;
 use drey_core::collection::Kind;
+use drey_core::machine::apply::Committed;
 use drey_core::machine::entry::EntryCommands;
 use drey_core::operation::keyspace::{EventsEnd, ImportStep, KeyspaceRead, KeyspaceWrite, Outcome, Refusal, SortField};
 use drey_core::operation::{
     BatchOp, Branch, ChangeKind, Comparison, Condition, Moment, Operand, ReadOp, Relation, Reply, Transaction,
     TransactionOp, TransactionResult, Write,
 };
-use drey_core::storage_jobs::Committed;
 use drey_core::system::SystemWrite;
 
 use super::coverage::Counted;

@@ -10,12 +10,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drey_core::archive::{
-    ArchivedBucket, Reader, Record, Source, Writer, last_possible_version, restoring_batches, unfinished_names,
-};
+use drey_core::archive::{ArchivedBucket, Reader, Record, Source, Writer, last_possible_version, restoring_batches};
 use drey_core::name::{BucketName, Key, KeyRange};
 use drey_core::operation::{BatchOp, Command, Entry, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
+use drey_core::unfinished_buckets::unfinished_names;
 use drey_core::{GroupId, Version};
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload, unexpected_reply};

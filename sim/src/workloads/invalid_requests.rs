@@ -15,9 +15,6 @@ use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-// The name of earlier releases.
-pub use self::INVARIANT as LAW;
-
 /// A value above the limit.
 pub(crate) static TOO_LARGE: [u8; VALUE_BYTES_MAX + 1] = [0; VALUE_BYTES_MAX + 1];
 

@@ -11,9 +11,6 @@ use crate::checkers::Violation;
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-// The name of earlier releases.
-pub use self::INVARIANT as LAW;
-
 /// The invariant that this workload checks.
 pub const INVARIANT: &str = "a bucket stays near its bound";
 /// The bucket's limit.

@@ -38,9 +38,6 @@ use crate::clients::sessions::was_not_proposed;
 use crate::plan::Plan;
 use crate::workloads::keyspace::Keyspace;
 
-// The name of earlier releases.
-pub use self::ReplyOrigin as Place;
-
 /// The state of the world when a client sends a request or receives a reply.
 pub struct Context<'a> {
     /// Simulated time.

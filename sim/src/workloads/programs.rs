@@ -3,7 +3,7 @@
 
 use bytes::{Buf, Bytes};
 use drey_core::Error;
-use drey_core::collection::Failure;
+use drey_core::error::failure::Failure;
 use drey_core::executor::overlay::Unread;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::name::{BucketName, Key};

@@ -2,12 +2,12 @@
 //! [judges](crate::checkers::judges) compare each entry with the reference model.
 
 use drey_core::GroupId;
-use drey_core::archive::unfinished_names;
-use drey_core::model::Tally;
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Write};
 use drey_core::placement::{SYSTEM_GROUP, group_of};
 use drey_core::system::SystemWrite;
+use drey_core::unfinished_buckets::unfinished_names;
+use drey_model::Tally;
 
 use super::{Answer, Context, ReplyOrigin, Request, Workload};
 use crate::checkers::Violation;

@@ -22,9 +22,6 @@ use crate::plan::Plan;
 use crate::rng::Rng;
 use crate::workloads::keyspace::Keyspace;
 
-// The name of earlier releases.
-pub use self::INVARIANT as LAW;
-
 /// The invariant that this workload checks.
 pub const INVARIANT: &str = "a watch returns every change once, in order";
 

@@ -4,9 +4,9 @@
 use std::cell::Ref;
 use std::sync::Arc;
 
+use drey_core::format::FORMAT_WITH_READ_REPLICAS;
 use drey_core::placement::all_groups;
 use drey_core::system::{Members, Vote};
-use drey_core::wire::format::FORMAT_WITH_READ_REPLICAS;
 use drey_core::{GroupId, LogIndex, NodeId};
 
 use super::World;

@@ -3,12 +3,12 @@
 
 use std::mem;
 
+use drey_core::format::FORMAT;
 use drey_core::log::RecoveredLog;
 use drey_core::operation::{Operation, Request};
 use drey_core::storage_jobs::{StorageJob, StorageWorker};
 use drey_core::store::MemoryStore;
 use drey_core::wire::Envelope;
-use drey_core::wire::format::FORMAT;
 use drey_core::wire::frame::{self, FrameReader};
 use drey_core::{Effects, Event, Inbox, Input, NodeId, Output, RequestId, Shard, Tick, start_shard, turn};
 

@@ -5,11 +5,11 @@
 pub(crate) mod cluster;
 
 use bytes::Bytes;
+use drey_core::format::FORMAT;
 use drey_core::limits::VOTERS_MAX;
 use drey_core::name::{BucketName, Key};
 use drey_core::operation::{Command, Write};
 use drey_core::system::Founder;
-use drey_core::wire::format::FORMAT;
 use drey_core::{ClusterId, Config, GroupId, NodeId, ShardId, config};
 
 /// Size of each value, as in `drey-bench compare`.

@@ -61,11 +61,12 @@ mod survey;
 
 use std::collections::BTreeMap;
 
+use drey_machine::entry::Stamp;
+use drey_types::limits::{CLOCK_JUMP_MS_MAX, CLOCK_REPORT_DELAY_MS_MAX};
+use drey_types::{NodeId, Term, Tick};
+
 use crate::clock_report::{ClockReading, ClockReport};
 use crate::config::Timing;
-use crate::limits::{CLOCK_JUMP_MS_MAX, CLOCK_REPORT_DELAY_MS_MAX};
-use crate::machine::entry::Stamp;
-use crate::types::{NodeId, Term, Tick};
 use outage::{Service, quick_election_ms};
 use survey::Survey;
 

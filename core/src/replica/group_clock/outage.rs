@@ -5,8 +5,9 @@
 //! when the group last served: it had a leader whose stamp was in the log. A leader that stamps long
 //! after that marks its entry. If that entry is lost, the next leader marks its own.
 
+use drey_types::limits::LEASE_GRACE_MS;
+
 use crate::config::Timing;
-use crate::limits::LEASE_GRACE_MS;
 
 /// When a group has served, as one replica knows it. Times are on its monotonic clock.
 #[derive(Clone, Debug, Default)]

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use drey_types::{NodeId, Term, Tick};
+
 use super::{ahead_ms, medians};
-use crate::types::{NodeId, Term, Tick};
 
 /// The time between two surveys if no member reports a change. They find clocks that drift apart,
 /// and the changes at members of older versions, which report none.

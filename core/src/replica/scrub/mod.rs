@@ -17,10 +17,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-
-use crate::operation::ScrubStatus;
-use crate::storage_jobs::Committed;
-use crate::types::{LogIndex, NodeId, Term};
+use drey_machine::apply::Committed;
+use drey_types::operation::ScrubStatus;
+use drey_types::{LogIndex, NodeId, Term};
 
 /// The time until the first pass of a new leader, and until the pass after one that found a
 /// difference. A shorter scrub interval applies instead.

@@ -8,13 +8,14 @@
 
 use std::collections::BTreeMap;
 
+use drey_types::disk_space::DiskSpace;
+use drey_types::{LogIndex, NodeId, Ticket};
+
 use crate::copies::{CopyProblem, RestartReason, SpoolBlock, SpoolJob};
-use crate::disk_space::DiskSpace;
 use crate::raft::Position;
 use crate::replica::snapshot::progress::Pace;
 use crate::replica::snapshot::spool::Spool;
 use crate::replica::{Replica, Turn};
-use crate::types::{LogIndex, NodeId, Ticket};
 
 /// The most blocks that are on their way to one member.
 const BLOCKS_IN_FLIGHT_MAX: usize = 8;

@@ -6,17 +6,19 @@
 //! it, this member's Raft node starts again with the new state, as after a restart. It keeps its
 //! term and its vote. Before that, the store keeps a copy of the data that only this member has.
 
+use drey_machine::apply::{AppliedClock, Committed};
+use drey_machine::entry::EntryCommands;
+use drey_types::LogIndex;
+use drey_types::operation::Write;
+use drey_types::system::Permission;
+
 use crate::log::{HardState, Record};
-use crate::machine::entry::EntryCommands;
-use crate::operation::Write;
 use crate::output::{Event, Output};
 use crate::raft::{Configuration, Message, RaftNode};
 use crate::replica::start::raft_config;
 use crate::replica::{Replica, Turn};
 use crate::storage_jobs::job::StorageJob;
-use crate::storage_jobs::{AppliedClock, Committed, DivergentData, SnapshotMeta};
-use crate::system::Permission;
-use crate::types::LogIndex;
+use crate::storage_jobs::{DivergentData, SnapshotMeta};
 
 /// The installation of a snapshot.
 pub(super) struct Install {

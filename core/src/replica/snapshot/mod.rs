@@ -23,13 +23,14 @@ mod standby;
 mod state;
 mod transfer;
 
+use drey_types::LogIndex;
+
 use crate::replica::Replica;
 use crate::replica::snapshot::catch_up::CatchUp;
 use crate::replica::snapshot::install::Install;
 use crate::replica::snapshot::standby::Standby;
 use crate::replica::snapshot::state::{Receiving, Sending};
 use crate::storage_jobs::{SnapshotMeta, Staged};
-use crate::types::LogIndex;
 
 /// The snapshots that a replica sends, receives and installs.
 #[derive(Default)]

@@ -7,9 +7,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use drey_types::{GroupId, NodeId};
+
 use crate::copies::CopyOutputs;
 use crate::replica::snapshot::spool::UnwrittenBlocks;
-use crate::types::{GroupId, NodeId};
 
 /// How much unused time may be made up for, in microseconds. Turns come a little later than
 /// requested.

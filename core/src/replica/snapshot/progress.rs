@@ -1,9 +1,10 @@
 //! The progress of a replica's copies, for the status, and the warning if one is slower than the
 //! writes.
 
+use drey_types::{LogIndex, NodeId};
+
 use crate::copies::{CopyProblem, CopyStage, CopyStatus};
 use crate::replica::{Replica, Turn};
-use crate::types::{LogIndex, NodeId};
 
 /// How often the copies are looked at within a period. Each look walks through the log.
 const CHECKS_PER_PERIOD: u64 = 10;

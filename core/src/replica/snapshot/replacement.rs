@@ -7,13 +7,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::Error;
-use crate::mutation::{Mutation, is_on};
+use drey_types::error::Error;
+use drey_types::format::FORMAT_WITH_LOST_STATES;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{LogIndex, NodeId, Term};
+
 use crate::output::{Event, Output};
 use crate::replica::{Replica, Turn};
-use crate::types::{LogIndex, NodeId, Term};
 use crate::wire::envelope::Body;
-use crate::wire::format::FORMAT_WITH_LOST_STATES;
 
 /// How long a member waits for permission, at most. Other snapshots may be on their way.
 const WAITS_MS_MAX: u64 = 10 * 60_000;

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use drey_types::{GroupId, LogIndex, Term, Ticket};
+
 use crate::copies::{SpoolBlock, SpoolJob};
 use crate::log::LogEntry;
 use crate::raft::ENTRY_OVERHEAD_BYTES;
 use crate::replica::Turn;
-use crate::types::{GroupId, LogIndex, Term, Ticket};
 
 /// The blocks, in the order of their entries and of their tickets.
 #[derive(Default)]

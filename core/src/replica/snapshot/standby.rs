@@ -6,6 +6,9 @@
 
 use std::collections::BTreeMap;
 
+use drey_types::format::FORMAT_WITH_FORKS;
+use drey_types::{LogIndex, NodeId, Term, Ticket};
+
 use crate::copies::{CopyBody, CopyMessage, SentCopy};
 use crate::output::Output;
 use crate::replica::snapshot::catch_up::why_no_spool;
@@ -13,8 +16,6 @@ use crate::replica::snapshot::state::Step;
 use crate::replica::{Replica, Turn};
 use crate::storage_jobs::SnapshotMeta;
 use crate::storage_jobs::job::StorageJob;
-use crate::types::{LogIndex, NodeId, Term, Ticket};
-use crate::wire::format::FORMAT_WITH_FORKS;
 
 /// How often a leader names its copies within the time after which the others forget them.
 const REPORTS_PER_TIMEOUT: u64 = 6;

@@ -8,15 +8,15 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use drey_types::codec::Codec;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::{LogIndex, NodeId, Ticket};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::codec::Codec;
 use crate::copies::{ChunkStart, CopyStage};
-use crate::mutation::{Mutation, is_on};
 use crate::raft::Message;
 use crate::replica::snapshot::progress::Pace;
 use crate::storage_jobs::{Origin, SnapshotMeta, Staged};
-use crate::types::{LogIndex, NodeId, Ticket};
 
 /// A sender reads no further chunk while so many are not confirmed, or while they have so many bytes. The default rate of
 /// 64 MiB per second needs 5 MiB at a round trip of 80 ms.
@@ -413,7 +413,7 @@ impl Receiving {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::types::Term;
+    use drey_types::Term;
 
     fn origin(from: u64, transfer: u64, index: u64) -> Origin {
         let meta = SnapshotMeta { index: LogIndex(index), term: Term(1), ..Default::default() };

@@ -1,6 +1,8 @@
 //! The steps of a snapshot's transfer, for both sides: reads, sends, receives and confirms chunks.
 
 use bytes::Bytes;
+use drey_types::format::FORMAT_WITH_FLOW_CONTROL;
+use drey_types::{NodeId, Ticket};
 
 use crate::config::Timing;
 use crate::copies::{ChunkStart, CopyBody, CopyProblem, RestartReason};
@@ -11,9 +13,7 @@ use crate::replica::snapshot::state::{ChunkVerdict, Step, Transfer, continued_id
 use crate::replica::{Replica, Turn};
 use crate::storage_jobs::job::StorageJob;
 use crate::storage_jobs::{Origin, SnapshotMeta, is_chunk_of, last_key_in_chunk};
-use crate::types::{NodeId, Ticket};
 use crate::wire::envelope::{Body, Envelope};
-use crate::wire::format::FORMAT_WITH_FLOW_CONTROL;
 
 /// How many times longer a member may take to install a snapshot than to stage a chunk. One that has
 /// diverged first reads all its data.

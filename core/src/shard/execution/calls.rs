@@ -10,26 +10,26 @@ use std::collections::BTreeMap;
 use std::mem;
 
 use bytes::Bytes;
+use drey_machine::executor::message::Content;
+use drey_machine::executor::round::{ExecutorName, Queued};
+use drey_machine::executor::{Message, Outcome, Task};
+use drey_types::error::Error;
+use drey_types::format::{
+    FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_RENAMES, FORMAT_WITH_WITHDRAWALS,
+};
+use drey_types::limits::{REQUESTS_PENDING_MAX, TASK_BYTES_MAX, TASKS_PENDING_BYTES_MAX};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::name::BucketName;
+use drey_types::operation::{Command, Reply, Write, WriteId};
+use drey_types::placement::group_of;
+use drey_types::small_limits;
+use drey_types::{GroupId, NodeId, RequestId, Term, Tick};
 
 use super::Purpose;
 use super::commits::WRITE_TOO_LARGE;
 use super::sessions::{NoId, Scope};
-use crate::error::Error;
-use crate::executor::message::Content;
-use crate::executor::round::{ExecutorName, Queued};
-use crate::executor::{Message, Outcome, Task};
-use crate::limits::{REQUESTS_PENDING_MAX, TASK_BYTES_MAX, TASKS_PENDING_BYTES_MAX};
-use crate::mutation::{Mutation, is_on};
-use crate::name::BucketName;
-use crate::operation::{Command, Reply, Write, WriteId};
 use crate::output::Output;
-use crate::placement::group_of;
 use crate::shard::Shard;
-use crate::small_limits;
-use crate::types::{GroupId, NodeId, RequestId, Term, Tick};
-use crate::wire::format::{
-    FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_FORKS, FORMAT_WITH_RENAMES, FORMAT_WITH_WITHDRAWALS,
-};
 
 /// An attempt without an answer is in doubt after this time, because a message may be lost.
 const DOUBT_AFTER_MS: u64 = 5_000;

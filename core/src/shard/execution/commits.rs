@@ -1,24 +1,26 @@
 //! Proposes the write of a round, and acts on its outcome.
 
+use std::borrow::Cow;
+
+use drey_machine::deletions::RoundDeletions;
+use drey_machine::executor::predecessor::Predecessor;
+use drey_machine::executor::round::{ExecutorName, Queued, RoundWrite};
+use drey_machine::rounds::links::Link;
+use drey_machine::rounds::receipts::Receipts;
+use drey_types::Tick;
+use drey_types::error::Error;
+use drey_types::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
+use drey_types::knobs::Knob;
+use drey_types::operation::cost::Cost;
+use drey_types::operation::{Command, OpResult, Reply, WriteId};
+
 use super::Purpose;
 use super::calls::{Requester, Work};
 use super::executors::{LEAD_MS_MAX, Ran};
-use crate::error::Error;
-use crate::executor::predecessor::Predecessor;
-use crate::executor::round::{ExecutorName, Queued, RoundWrite};
-use crate::knobs::Knob;
-use crate::machine::deletions::RoundDeletions;
-use crate::machine::rounds::links::Link;
-use crate::machine::rounds::receipts::Receipts;
-use crate::operation::{Command, OpResult, Reply, WriteId};
 use crate::output::Output;
 use crate::replica::proposals::{Accepted, Waiter};
-use crate::scheduler::cost::Cost;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
-use crate::types::Tick;
-use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_COLLECTIONS, FORMAT_WITH_KEYSPACES, FORMAT_WITH_TASKS};
-use std::borrow::Cow;
 
 /// A stand-in has no fence. It rests after so many rounds with effects, so that other nodes win, too.
 const ROUNDS_BEFORE_REST: usize = 64;

@@ -9,28 +9,29 @@
 use std::collections::BTreeSet;
 use std::mem;
 
+use drey_machine::executor::predecessor::Predecessor;
+use drey_machine::executor::round::{ExecutorName, Moment, Queued, RoundSize, RoundWrite};
+use drey_machine::executor::waiters::{Waiter as BlockedClient, Waiters};
+use drey_machine::executor::{FinishedRound, Outcome, Round, Turns};
+use drey_machine::rounds::links::ROUNDS_KEPT;
+use drey_types::error::Error;
+use drey_types::knobs::Knob;
+use drey_types::limits::REQUESTS_PENDING_MAX;
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::name::BucketName;
+use drey_types::operation::{Command, ReadOp, Reply, Write};
+use drey_types::placement::group_of;
+use drey_types::{GroupId, LogIndex, NodeId, Term, Tick};
+
 use super::commits::{Commit, Proposal};
 use super::logged_rounds::LoggedRounds;
 use super::look_ahead::LookAhead;
 use super::{Execution, Purpose};
-use crate::error::Error;
-use crate::executor::predecessor::Predecessor;
-use crate::executor::round::{ExecutorName, Moment, Queued, RoundSize, RoundWrite};
-use crate::executor::waiters::{Waiter as BlockedClient, Waiters};
-use crate::executor::{FinishedRound, Outcome, Round, Turns};
-use crate::knobs::Knob;
-use crate::limits::REQUESTS_PENDING_MAX;
-use crate::machine::rounds::links::ROUNDS_KEPT;
-use crate::mutation::{Mutation, is_on};
-use crate::name::BucketName;
-use crate::operation::{Command, ReadOp, Reply, Write};
 use crate::output::Output;
-use crate::placement::group_of;
 use crate::replica::Replica;
 use crate::replica::read_index::WaitingRead;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
-use crate::types::{GroupId, LogIndex, NodeId, Term, Tick};
 
 /// The longest time for which a fence holds writes. A script of Redis may take 5 s.
 const FENCE_MS_MAX: u64 = 6_000;

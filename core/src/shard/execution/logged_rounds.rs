@@ -1,21 +1,22 @@
-//! Decides when tasks with [operations](crate::collection::operation) go into the log without running here first.
+//! Decides when tasks with [operations](drey_types::collection::operation) go into the log without running here first.
 //!
 //! Such a *logged* round compares nothing, so it cannot lose, and several can commit at once. It never overlaps a round
 //! that runs at the leader, and the bucket has no blocked client meanwhile. So no push can miss a waiter.
 
+use drey_machine::executor::round::{ExecutorName, Queued};
+use drey_machine::executor::{Outcome, Turns};
+use drey_machine::rounds::receipts::Receipts;
+use drey_types::Tick;
+use drey_types::codec::Codec;
+use drey_types::collection::logged_round::{LoggedReplies, LoggedRound};
+use drey_types::error::Error;
+use drey_types::knobs::Knob;
+use drey_types::operation::{Command, Reply, Write};
+
 use super::Purpose;
 use super::executors::Executor;
-use crate::codec::Codec;
-use crate::error::Error;
-use crate::executor::round::{ExecutorName, Queued};
-use crate::executor::{Outcome, Turns};
-use crate::knobs::Knob;
-use crate::machine::rounds::receipts::Receipts;
-use crate::machine::{LoggedReplies, LoggedRound};
-use crate::operation::{Command, Reply, Write};
 use crate::output::Output;
 use crate::shard::Shard;
-use crate::types::Tick;
 
 /// The most logged rounds of a bucket in flight.
 const IN_FLIGHT_MAX: usize = 32;

@@ -1,4 +1,4 @@
-//! The decisions about [tasks](crate::executor), and about writes with [`WriteId::AUTOMATIC`].
+//! The decisions about [tasks](drey_machine::executor), and about writes with [`WriteId::AUTOMATIC`].
 //!
 //! - [`calls`] is the side of the node that receives them. It brings each one to the leader with an
 //!   id from [`sessions`], and finds out what became of it if the leader is lost.
@@ -16,18 +16,19 @@ mod unix_offsets;
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
-use crate::error::Error;
-use crate::executor::message::Content;
-use crate::executor::round::{ExecutorName, Queued};
-use crate::executor::{FinishedRound, Message, Outcome, Round, Task};
+use drey_machine::executor::message::Content;
+use drey_machine::executor::round::{ExecutorName, Queued};
+use drey_machine::executor::{FinishedRound, Message, Outcome, Round, Task};
+use drey_types::error::Error;
 #[cfg(doc)]
-use crate::operation::WriteId;
-use crate::operation::{Command, Reply};
+use drey_types::operation::WriteId;
+use drey_types::operation::{Command, Reply};
+use drey_types::placement::group_of;
+use drey_types::{GroupId, NodeId, RequestId, Term, Tick};
+
 use crate::output::{Event, Output};
-use crate::placement::group_of;
 use crate::shard::Shard;
 use crate::shard::requests::Stage;
-use crate::types::{GroupId, NodeId, RequestId, Term, Tick};
 pub(super) use calls::Work;
 
 /// The inputs about tasks.
@@ -195,7 +196,7 @@ impl Shard {
 
     /// Returns whether the cluster's format has the messages and the receipts of tasks.
     fn has_executors(&self) -> bool {
-        self.cluster_format() >= crate::wire::format::FORMAT_WITH_TASKS
+        self.cluster_format() >= drey_types::format::FORMAT_WITH_TASKS
     }
 
     /// Returns the term in which this node leads a group, if it accepts writes.

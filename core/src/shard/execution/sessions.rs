@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::error::Error;
-use crate::knobs::Knob;
-use crate::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX};
-use crate::name::BucketName;
-use crate::operation::{Reply, WriteId};
-use crate::types::GroupId;
+use drey_types::GroupId;
+use drey_types::error::Error;
+use drey_types::knobs::Knob;
+use drey_types::limits::{SESSION_REPLIES_MAX, SESSION_REPLY_BYTES_PER_GROUP_MAX};
+use drey_types::name::BucketName;
+use drey_types::operation::{Reply, WriteId};
 
 /// Beyond this number of sessions, those without calls are given up.
 const IDLE_MAX: usize = 4_096;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::types::{GroupId, Term, Tick};
+use drey_types::{GroupId, Term, Tick};
 
 /// Two readings of the wall clock and a group's clock differ by more than this only if the wall clock was set.
 const JITTER_MS_MAX: u64 = 100;

@@ -1,6 +1,9 @@
 //! Restores to a time in logs that were written while a clock was wrong.
 
 use super::*;
+use drey_machine::entry::Position;
+use drey_machine::entry::wall_time_ms;
+use drey_types::system::Destination;
 
 const START_MS: u64 = 1_800_000_000_000;
 const HOUR_MS: i64 = 3_600_000;

@@ -7,16 +7,23 @@ mod writers;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use drey_machine::Machine;
+use drey_machine::apply::Committed;
+use drey_machine::entry::EntryBuilder;
+use drey_machine::entry::Position;
+use drey_types::name::{BucketName, Key};
+use drey_types::operation::{Command, Write};
+use drey_types::store::MemoryStore;
+use drey_types::{GroupId, Version};
+
 use super::names::{BaseName, Content, ObjectName, SegmentName};
 use super::progress::Tip;
+use drey_machine::entry::Stamp;
+use drey_types::system::BackupSetting;
+use drey_types::{LogIndex, Term};
+
 use super::*;
-use crate::machine::Machine;
-use crate::machine::entry::EntryBuilder;
-use crate::name::{BucketName, Key};
-use crate::operation::{Command, Write};
-use crate::storage_jobs::{Committed, StorageWorker};
-use crate::store::MemoryStore;
-use crate::types::{GroupId, Version};
+use crate::storage_jobs::StorageWorker;
 
 const FOLDER: GroupFolder = GroupFolder { group: GroupId(1), groups: 1 };
 

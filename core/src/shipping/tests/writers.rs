@@ -1,6 +1,8 @@
 //! Two clusters with the same id, on a store without conditional puts.
 
 use super::*;
+use drey_machine::entry::Position;
+use drey_types::system::Destination;
 
 /// An idle cluster. Its log has the entries of the terms in `past`, and its own.
 struct Cluster {

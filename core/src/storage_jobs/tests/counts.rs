@@ -1,10 +1,10 @@
 //! A count is exact, whether it is a scan or comes from a tally.
 
+use drey_types::name::KeyRange;
+use drey_types::operation::{BatchOp, ReadOp, Reply};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::*;
-use crate::name::KeyRange;
-use crate::operation::{BatchOp, ReadOp, Reply};
 use crate::storage_jobs::{StorageDone, StorageJob};
 
 const KEYS: u64 = 4_000;

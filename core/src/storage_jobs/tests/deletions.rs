@@ -1,16 +1,18 @@
 //! Which deletions keep the element of an undelivered pop from going back.
 
+use drey_machine::deletions::{Deleted, RoundDeletions};
+use drey_machine::rounds::links::Link;
+use drey_machine::rounds::receipts::Receipts;
+use drey_types::collection::Edits;
+use drey_types::collection::operation::TaskPosition;
+use drey_types::collection::write::{Expected, Step};
+use drey_types::format::FORMAT_WITH_BOUNDS;
+use drey_types::name::KeyRange;
+use drey_types::operation::BatchOp;
+use drey_types::{Term, Version};
+
 use super::snapshots::{target, transfer};
 use super::*;
-use crate::collection::Edits;
-use crate::collection::write::{Expected, Step};
-use crate::machine::deletions::{Deleted, RoundDeletions, TaskPosition};
-use crate::machine::rounds::links::Link;
-use crate::machine::rounds::receipts::Receipts;
-use crate::name::KeyRange;
-use crate::operation::BatchOp;
-use crate::types::{Term, Version};
-use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 type Worker = StorageWorker<MemoryStore>;
 

@@ -3,11 +3,12 @@
 use std::cell::Cell;
 use std::ops::ControlFlow;
 
+use drey_types::Version;
+use drey_types::name::KeyRange;
+use drey_types::operation::{ChangesRead, Condition, ReadOp, Reply, WriteId};
+use drey_types::store::{MemoryView, Read, Store, StoreError, WriteSet};
+
 use super::*;
-use crate::name::KeyRange;
-use crate::operation::{ChangesRead, Condition, ReadOp, Reply, WriteId};
-use crate::store::{MemoryView, Read, Store, StoreError, WriteSet};
-use crate::types::Version;
 
 /// A store that counts its reads.
 #[derive(Default)]

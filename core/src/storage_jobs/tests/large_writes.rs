@@ -2,14 +2,16 @@
 
 use std::sync::Mutex;
 
+use drey_machine::entry::put_command;
+use drey_machine::pieces::Piece;
+use drey_machine::view::StateView;
+use drey_types::operation::{BatchOp, Reply};
+
 use super::snapshots::{target, transfer};
 use super::*;
-use crate::machine::entry::put_command;
-use crate::machine::pieces::Piece;
-use crate::operation::{BatchOp, Reply};
 use crate::scheduler::storage::{StorageRequest, StorageSchedule};
 use crate::storage_jobs::inspection::AtRest;
-use crate::storage_jobs::{StateView, job};
+use crate::storage_jobs::job;
 
 const KEYS: usize = 3_000;
 
@@ -19,7 +21,7 @@ fn pieces(first: u64) -> Vec<Committed> {
     let command =
         Command { bucket: name("default"), id: None, write: Write::Batch { ops: (0..KEYS).map(put).collect() } };
     let mut bytes = Vec::new();
-    put_command(&command, crate::machine::rounds::receipts::NO_RECEIPTS, &mut bytes);
+    put_command(&command, drey_machine::rounds::receipts::NO_RECEIPTS, &mut bytes);
     let of_chunk = |(number, chunk): (usize, &[u8])| {
         let offset = number << 20;
         let piece =
@@ -30,7 +32,7 @@ fn pieces(first: u64) -> Vec<Committed> {
     bytes.chunks(1 << 20).enumerate().map(of_chunk).collect()
 }
 
-fn apply(worker: &mut StorageWorker<MemoryStore>, entries: Vec<Committed>) -> Vec<Result<Reply, crate::Error>> {
+fn apply(worker: &mut StorageWorker<MemoryStore>, entries: Vec<Committed>) -> Vec<Result<Reply, drey_types::Error>> {
     match worker.perform(job::StorageJob::Apply { group: GROUP, entries }) {
         job::StorageDone::Applied { replies, .. } => replies.into_iter().flat_map(|(_, replies)| replies).collect(),
         other => panic!("{other:?}"),

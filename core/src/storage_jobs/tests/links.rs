@@ -1,12 +1,13 @@
 //! Rounds that have run on the effects of their predecessors.
 
+use drey_machine::rounds::links::{Link, OF_PREDECESSOR};
+use drey_machine::rounds::receipts::Receipts;
+use drey_types::Version;
+use drey_types::format::FORMAT_WITH_BOUNDS;
+use drey_types::operation::{BatchOp, Condition, Reply};
+
 use super::snapshots::{target, transfer};
 use super::*;
-use crate::machine::rounds::links::{Link, OF_PREDECESSOR};
-use crate::machine::rounds::receipts::Receipts;
-use crate::operation::{BatchOp, Condition, Reply};
-use crate::types::Version;
-use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 /// Applies a round that writes a key if that has a version. Returns whether it succeeds.
 fn applies(worker: &mut StorageWorker<MemoryStore>, term: u64, link: (u64, Option<u64>), expected: Version) -> bool {

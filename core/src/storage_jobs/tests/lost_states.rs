@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use drey_types::system::{Founder, Members};
+
 use super::snapshots::{source, transfer};
 use super::*;
 use crate::log::{GroupLog, RecoveredLog};
 use crate::raft::Configuration;
 use crate::recovery::lost_store::{LostStore, Positions};
-use crate::system::{Founder, Members};
 
 fn log(truncated: u64) -> RecoveredLog {
     let group = GroupLog { truncated: (LogIndex(truncated), Term(2)), ..GroupLog::default() };

@@ -19,14 +19,15 @@ mod views;
 mod watches;
 
 use bytes::Bytes;
+use drey_machine::Machine;
+use drey_machine::apply::Committed;
+use drey_machine::entry::{EntryBuilder, Stamp};
+use drey_types::name::{BucketName, Key};
+use drey_types::operation::{Command, Write};
+use drey_types::store::MemoryStore;
+use drey_types::{GroupId, LogIndex, NodeId, Term, Ticket};
 
-use crate::machine::Machine;
-use crate::machine::entry::{EntryBuilder, Stamp};
-use crate::name::{BucketName, Key};
-use crate::operation::{Command, Write};
-use crate::storage_jobs::{Committed, Origin, SnapshotMeta, StorageDone, StorageJob, StorageWorker};
-use crate::store::MemoryStore;
-use crate::types::{GroupId, LogIndex, NodeId, Term, Ticket};
+use crate::storage_jobs::{Origin, SnapshotMeta, StorageDone, StorageJob, StorageWorker};
 
 /// The only group besides the system group, so that it has every bucket.
 const GROUP: GroupId = GroupId(1);

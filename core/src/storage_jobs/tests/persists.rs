@@ -2,8 +2,9 @@
 
 use std::ops::ControlFlow;
 
+use drey_types::store::{MemoryView, Read, Store, StoreError, WriteSet};
+
 use super::*;
-use crate::store::{MemoryView, Read, Store, StoreError, WriteSet};
 
 /// A store whose persists are in progress at their first check.
 #[derive(Default)]

@@ -3,12 +3,14 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use drey_machine::view::StateView;
+use drey_types::error::Error;
+use drey_types::name::KeyRange;
+use drey_types::operation::{ReadOp, Reply};
+use drey_types::store::{MemoryView, Pinned, Read, Store, StoreError};
+
 use super::*;
-use crate::error::Error;
-use crate::name::KeyRange;
-use crate::operation::{ReadOp, Reply};
-use crate::storage_jobs::{Reader, StateView};
-use crate::store::{MemoryView, Pinned, Read, Store, StoreError};
+use crate::storage_jobs::Reader;
 
 const LIMIT_BYTES: usize = 1 << 20;
 
@@ -52,7 +54,7 @@ fn a_heavy_view_waits_for_room_or_replaces_an_idle_one_and_a_light_one_does_neit
         view.store = Box::new(Keeping(worker.store().view(), bytes));
         view
     };
-    let mut reader = worker.new_reader().with_budget_for_views(crate::budget::Budget::of_one(LIMIT_BYTES));
+    let mut reader = worker.new_reader().with_budget_for_views(drey_types::budget::Budget::of_one(LIMIT_BYTES));
     for _ in 0..2 {
         begin_scan(&mut reader, keeping(LIMIT_BYTES / 2), 0).unwrap();
     }

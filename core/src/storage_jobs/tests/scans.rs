@@ -1,14 +1,15 @@
 //! Scans: their pages, and when their views are closed.
 
-use super::*;
-use crate::error::Error;
-use crate::limits::{
+use drey_types::ViewId;
+use drey_types::error::Error;
+use drey_types::limits::{
     KEYS_COUNTED_MAX, SCAN_PAGE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX, VIEW_IDLE_MS_MAX, VIEW_IDLE_MS_MIN, VIEWS_MAX,
 };
-use crate::name::KeyRange;
-use crate::operation::{Entry, Page, ReadOp, Reply};
-use crate::small_limits::VALUE_BYTES_MAX;
-use crate::types::ViewId;
+use drey_types::name::KeyRange;
+use drey_types::operation::{Entry, Page, ReadOp, Reply};
+use drey_types::small_limits::VALUE_BYTES_MAX;
+
+use super::*;
 
 impl StorageWorker<MemoryStore> {
     fn reply_to(&mut self, op: ReadOp, now_ms: u64) -> Result<Reply, Error> {

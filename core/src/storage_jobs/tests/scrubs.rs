@@ -2,10 +2,11 @@
 
 use std::ops::ControlFlow;
 
+use drey_machine::Digest;
+use drey_types::store::{Read, Store, WriteSet};
+
 use super::snapshots::{source, target, transfer};
 use super::*;
-use crate::machine::Digest;
-use crate::store::{Read, Store, WriteSet};
 
 /// Returns the digests of a worker's whole state, in parts of this size.
 fn digests(worker: &mut StorageWorker<MemoryStore>, bytes_max: u64) -> Vec<Digest> {

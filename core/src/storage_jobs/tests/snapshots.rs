@@ -1,15 +1,17 @@
 //! Snapshots: a transfer makes equal states, and wrong or damaged chunks are refused.
 
+use drey_machine::apply::AppliedClock;
+use drey_machine::{Bucket, Meta, ValueRecord};
+use drey_types::Version;
+use drey_types::error::Error;
+use drey_types::limits::KEY_BYTES_MAX;
+use drey_types::name::KeyRange;
+use drey_types::operation::{Owner, ReadOp, Reply};
+use drey_types::store::{Read, Store, WriteSet};
+
 use super::*;
-use crate::error::Error;
-use crate::limits::KEY_BYTES_MAX;
-use crate::machine::{Bucket, Meta, ValueRecord};
-use crate::name::KeyRange;
-use crate::operation::{Owner, ReadOp, Reply};
+use crate::storage_jobs::Staged;
 use crate::storage_jobs::chunk::ChunkBuilder;
-use crate::storage_jobs::{AppliedClock, Staged};
-use crate::store::{Read, Store, WriteSet};
-use crate::types::Version;
 
 /// Returns a worker with buckets, values, and a dropped bucket, which is not a part of snapshots.
 pub(super) fn source() -> StorageWorker<MemoryStore> {
@@ -335,7 +337,7 @@ fn a_snapshot_with_a_damaged_progress_record_is_received_again() {
     let mut to = target();
     assert_eq!(to.stage(0, &chunks[0]), None);
     let store = to.into_store();
-    let key = crate::machine::keys::staged(GROUP);
+    let key = drey_machine::keys::staged(GROUP);
     let record = store.get(&key).unwrap().unwrap();
     for cut in 0..record.len() {
         let mut store = store.clone();
@@ -431,7 +433,7 @@ fn a_purge_does_not_touch_the_other_groups() {
     // One bucket in each group.
     let names: Vec<_> = (1..=3)
         .map(|group| {
-            let in_group = |at: &usize| crate::placement::group_of(&name(&format!("b{at}")), 3) == GroupId(group);
+            let in_group = |at: &usize| drey_types::placement::group_of(&name(&format!("b{at}")), 3) == GroupId(group);
             format!("b{}", (0..).find(in_group).unwrap())
         })
         .collect();
@@ -448,5 +450,5 @@ fn a_purge_does_not_touch_the_other_groups() {
     ) {}
     assert_eq!([1, 3].map(|group| worker.state_hash(GroupId(group)).unwrap()), hashes);
     assert_eq!(worker.store().len(), 3 + 2 + 2);
-    assert!(worker.store().get(&crate::machine::keys::meta(GroupId(2))).unwrap().is_some());
+    assert!(worker.store().get(&drey_machine::keys::meta(GroupId(2))).unwrap().is_some());
 }

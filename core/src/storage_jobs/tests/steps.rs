@@ -1,8 +1,9 @@
 //! The steps of drey's own work end at a size, and not only at a number of keys.
 
+use drey_types::format::FORMAT_WITH_STEP_BYTES;
+use drey_types::limits::STEP_BYTES_MAX;
+
 use super::*;
-use crate::limits::STEP_BYTES_MAX;
-use crate::wire::format::FORMAT_WITH_STEP_BYTES;
 
 const VALUE_BYTES: usize = 1 << 20;
 const KEYS: usize = 20;

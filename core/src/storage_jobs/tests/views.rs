@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
+use drey_machine::view::StateView;
+use drey_types::error::Error;
+use drey_types::limits::SCAN_PAGE_ENTRIES_MAX;
+use drey_types::name::KeyRange;
+use drey_types::operation::{BatchOp, Condition, Page, ReadOp, Reply};
+
 use super::*;
-use crate::error::Error;
-use crate::limits::SCAN_PAGE_ENTRIES_MAX;
-use crate::name::KeyRange;
-use crate::operation::{BatchOp, Condition, Page, ReadOp, Reply};
-use crate::storage_jobs::{Reader, SlowRead, StateView};
+use crate::storage_jobs::{Reader, SlowRead};
 
 fn view_of(worker: &StorageWorker<MemoryStore>) -> Arc<StateView> {
     Arc::new(worker.view().unwrap())

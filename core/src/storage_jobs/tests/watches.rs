@@ -1,10 +1,11 @@
 //! Watches of buckets without history.
 
+use drey_types::Version;
+use drey_types::limits::CHANGES_APPLIED_BYTES_MAX;
+use drey_types::name::KeyRange;
+use drey_types::operation::{BatchOp, Changes, ChangesRead, ReadOp, Reply, Write};
+
 use super::*;
-use crate::limits::CHANGES_APPLIED_BYTES_MAX;
-use crate::name::KeyRange;
-use crate::operation::{BatchOp, Changes, ChangesRead, ReadOp, Reply, Write};
-use crate::types::Version;
 
 /// A watcher that comes from another replica can be ahead of this one.
 #[test]
@@ -44,8 +45,8 @@ fn a_history_that_begins_and_ends_within_a_job_ends_the_wait() {
 
 #[test]
 fn a_watcher_gets_a_large_write_only_once_it_has_asked_for_its_memory() {
-    use crate::operation::{ReadOp, Reply};
     use crate::storage_jobs::{StorageDone, StorageJob};
+    use drey_types::operation::{ReadOp, Reply};
     let mut worker = worker(MemoryStore::new());
     let ops = (0..4_000).map(|number| BatchOp::Put { key: key(&number.to_string()), value: "1".into(), ttl_ms: None });
     worker.apply_next(&[
@@ -124,8 +125,8 @@ fn two_large_writes_at_once_both_stay_for_their_watcher() {
 
 #[test]
 fn a_node_that_is_short_of_memory_forgets_only_the_large_writes_that_nobody_has_read_lately() {
-    use crate::operation::ReadOp;
     use crate::storage_jobs::StorageJob;
+    use drey_types::operation::ReadOp;
     let mut worker = worker(MemoryStore::new()).with_changes_bytes_max(1 << 20);
     worker.apply_next(&[create("b")]);
     let watch = || {

@@ -6,16 +6,16 @@
 //! while the link's window has room, and otherwise wait in their flow.
 
 use bytes::Bytes;
+use drey_types::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FLOW_CONTROL};
+use drey_types::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
+use drey_types::mutation::{Mutation, is_on};
+use drey_types::operation::Command;
+use drey_types::small_limits::{REPLY_BYTES_MAX, TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 
 use super::flows::{Flow, Flows, Name, Packing, Slice, Waiting};
-use super::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_FLOW_CONTROL};
 use super::read::READ_BYTES_MAX;
 use super::send_window::{Liveness, SendWindow, quantum_bytes};
 use super::{Notice, body, fragments, frame};
-use crate::limits::{ENTRY_BYTES_MAX, FRAME_BYTES_MAX};
-use crate::mutation::ExtraMutation;
-use crate::operation::Command;
-use crate::small_limits::{REPLY_BYTES_MAX, TASK_BYTES_MAX, TASK_REPLY_BYTES_MAX};
 use crate::wire::envelope::{Body, Envelope};
 
 /// The maximum size of the waiting frames, in bytes.
@@ -93,7 +93,7 @@ impl Outbox {
     /// and takes frames with [`Outbox::take_at`].
     pub fn up_with_flow_control(&mut self, link: u64, format: u16) {
         self.up(link, format);
-        let has_window = format >= FORMAT_WITH_FLOW_CONTROL && !ExtraMutation::HeartbeatsWaitBehindData.is_on();
+        let has_window = format >= FORMAT_WITH_FLOW_CONTROL && !is_on(Mutation::HeartbeatsWaitBehindData);
         self.window = has_window.then(SendWindow::default);
     }
 

@@ -1,10 +1,11 @@
+use drey_types::disk_space::DiskSpaceLevel;
+use drey_types::format::{FORMAT, FORMAT_OLDEST};
+use drey_types::name::{BucketName, Key};
+use drey_types::operation::{BatchOp, Command, Write};
+use drey_types::{GroupId, NodeId};
+
 use super::*;
-use crate::disk_space::DiskSpaceLevel;
-use crate::name::{BucketName, Key};
-use crate::operation::{BatchOp, Command, Write};
 use crate::storage_jobs::SnapshotMeta;
-use crate::types::{GroupId, NodeId};
-use crate::wire::format::{FORMAT, FORMAT_OLDEST};
 use crate::wire::frame::FrameReader;
 use crate::wire::{Body, Envelope};
 

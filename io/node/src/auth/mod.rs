@@ -5,5 +5,4 @@ pub(crate) mod access;
 pub mod admission;
 pub(crate) mod from_config;
 pub mod last_uses;
-pub mod process_settings;
 pub(crate) mod trust;

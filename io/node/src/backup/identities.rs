@@ -6,12 +6,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drey_core::Error;
-use drey_core::archive::is_unfinished;
+use drey_core::format::FORMAT_WITH_LOGOUTS;
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Write};
 use drey_core::system::access::{AccessChange, Record, User};
 use drey_core::system::{Identities, Members, SystemWrite};
-use drey_core::wire::format::FORMAT_WITH_LOGOUTS;
+use drey_core::unfinished_buckets::is_unfinished;
 
 use super::repeat::{PATIENCE, START_PATIENCE, is_temporary, repeat};
 use crate::calls::members::members_now;

@@ -9,13 +9,14 @@ use std::hash::{BuildHasher, RandomState};
 
 use bytes::Bytes;
 use drey_core::archive::loader::Loader;
-use drey_core::archive::unfinished_buckets::random_unfinished_names;
-use drey_core::archive::{ArchivedBucket, Part, Reader, Record, is_unfinished, last_possible_version};
+use drey_core::archive::{ArchivedBucket, Part, Reader, Record, last_possible_version};
+use drey_core::format::FORMAT_WITH_RENAMES;
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::operation::bucket_state::Omission;
 use drey_core::system::Identities;
-use drey_core::wire::format::FORMAT_WITH_RENAMES;
+use drey_core::unfinished_buckets::is_unfinished;
+use drey_core::unfinished_buckets::random_unfinished_names;
 use drey_core::{Error, Version};
 use futures_lite::future::block_on;
 

@@ -5,10 +5,11 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::archive::{Source, Writer, is_unfinished};
+use drey_core::archive::{Source, Writer};
 use drey_core::limits::VIEW_IDLE_MS_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, ReadMode};
+use drey_core::unfinished_buckets::is_unfinished;
 use futures_lite::future::block_on;
 
 use super::{spawn, stopped};

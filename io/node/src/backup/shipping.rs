@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use bytes::Bytes;
+use drey_core::machine::entry::Position;
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Write};
 use drey_core::placement::{all_groups, shard_of};
-use drey_core::shipping::{Base, Message, Position, Progress, Published, Segment, Tail, Wanted};
+use drey_core::shipping::{Base, Message, Progress, Published, Segment, Tail, Wanted};
 use drey_core::system::BackupChange;
 use drey_core::{Error, GroupId, LogIndex, Shard, ShardId, Term};
 use futures_lite::future::block_on;

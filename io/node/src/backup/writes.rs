@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use drey_core::Error;
+use drey_core::operation::cost::Cost;
 use drey_core::operation::{BucketInfo, Command, Operation, Reply, Write};
-use drey_core::scheduler::cost::Cost;
 
 use super::repeat::{PATIENCE, is_temporary, repeat};
 use crate::node::handle::NodeHandle;

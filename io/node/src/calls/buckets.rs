@@ -6,10 +6,10 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use bytes::Bytes;
-use drey_core::archive::is_unfinished;
 use drey_core::limits::BUCKET_NAME_BYTES_MAX;
 use drey_core::name::BucketName;
 use drey_core::operation::{BucketInfo, Command, Operation, ReadMode, Write, WriteId};
+use drey_core::unfinished_buckets::is_unfinished;
 use drey_core::{Error, GroupId, Version};
 
 use super::Ask;

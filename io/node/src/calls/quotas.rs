@@ -1,8 +1,8 @@
 //! Calls on the limits and the eviction policies of buckets. Nothing here is promised to other programs.
 
 use drey_core::Error;
-use drey_core::machine::settings::LimitsChange;
 use drey_core::name::BucketName;
+use drey_core::operation::policy::LimitsChange;
 use drey_core::operation::{Command, Operation, Write};
 
 use super::Ask;

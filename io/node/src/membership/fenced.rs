@@ -30,7 +30,7 @@ impl Fenced {
         let mut repair = Repair::of_own_member(config, &self.explain())?;
         repair.never_votes = self.never_votes;
         let addresses = [std::slice::from_ref(&self.address), join, &repair.seeds].concat();
-        let auth = (startup_client::credentials(config).map_err(JoinError::from)?, config.insecure);
+        let auth = ClientAuth::of(config).map_err(JoinError::from)?;
         repair.seeds = startup_client::run(|| self.await_turn(&repair, &addresses, &auth))?;
         if self.rejoins_after.is_some() {
             let _lock = DirectoryLock::acquire(&config.data_dir)?;

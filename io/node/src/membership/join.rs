@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use drey_client::Code;
 use drey_client::proto::{self, JoinRequest, JoinResponse};
+use drey_core::format::FORMAT;
 use drey_core::system::{check_address, check_name};
-use drey_core::wire::format::FORMAT;
 use futures_lite::future::block_on;
 use thiserror::Error as ThisError;
 
@@ -176,7 +176,7 @@ impl Application {
         let request = request(config, listen, incarnation)?;
         let seeds = others(listen, &request, seeds)?;
         from_config::trust(config, listen)?;
-        let auth = (startup_client::credentials(config)?, config.insecure);
+        let auth = ClientAuth::of(config)?;
         // A client checks its addresses when it is created, and connects only for a call.
         startup_client::client(&seeds, &auth)?;
         Ok(Application { listen, request, seeds, auth })

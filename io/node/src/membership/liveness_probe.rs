@@ -40,9 +40,8 @@ impl Survivor {
     /// # Errors
     /// If no member can be asked.
     pub fn running_members(&self, config: &Config) -> Result<Vec<RunningMember>, JoinError> {
-        let credentials = startup_client::credentials(config)?;
         let others: Vec<&Member> = self.members.iter().filter(|member| member.id != self.node).collect();
-        let auth = (credentials, config.insecure);
+        let auth = ClientAuth::of(config)?;
         startup_client::run(|| self.ask(&others, &auth))
     }
 

@@ -209,8 +209,7 @@ impl Repair {
     pub fn run(mut self, mut config: Config, mut tell: impl FnMut(&RepairAttempt) + Send) -> Result<Node, RepairError> {
         let note = config.data_dir.join(REPAIR_FILE);
         if !self.cleared {
-            let credentials = startup_client::credentials(&config).map_err(JoinError::from)?;
-            let auth = (credentials, config.insecure);
+            let auth = ClientAuth::of(&config).map_err(JoinError::from)?;
             startup_client::run(|| self.request_removal(&auth, &mut tell))?;
             // The files must stay if they belong to another member by now.
             clear(&config, |identity| identity.node == self.node, damaged_store::set_aside)?;
@@ -257,7 +256,7 @@ impl Repair {
             }
             tokio::time::sleep(PAUSE).await;
             // The secret may change while the others cannot be reached.
-            let _ = auth.0.as_ref().map(|credentials| credentials.refresh());
+            let _ = auth.credentials.as_ref().map(|credentials| credentials.refresh());
         }
     }
 

@@ -41,7 +41,7 @@ impl Repair {
             return Ok(None);
         }
         let others = addresses_to_ask(config);
-        let auth = (startup_client::credentials(config).map_err(JoinError::from)?, config.insecure);
+        let auth = ClientAuth::of(config).map_err(JoinError::from)?;
         let Some((status, former)) = startup_client::run(|| find(others.clone(), name, &auth))? else {
             return Ok(None);
         };
@@ -59,7 +59,7 @@ fn addresses_to_ask(config: &Config) -> Vec<String> {
 /// Fails if [`Repair::of_lost_disk`] would refuse one of the addresses in the settings. Sends nothing.
 pub(crate) fn check_addresses(config: &Config) -> Result<(), JoinError> {
     for address in addresses_to_ask(config) {
-        startup_client::client(&[address], &(None, config.insecure))?;
+        startup_client::client(&[address], &ClientAuth { credentials: None, insecure: config.insecure, token: None })?;
     }
     Ok(())
 }

@@ -9,18 +9,26 @@ use drey_client::{Client, Credentials};
 
 use super::join::JoinError;
 use crate::auth::from_config;
-use crate::auth::process_settings::AuthSettings;
 use crate::auth::trust::choose_credentials;
 use crate::config::Config;
 use crate::error::StartError;
 
-/// How a node authenticates itself: its credentials, and whether it also connects without TLS.
-pub(crate) type ClientAuth = (Option<Credentials>, bool);
+/// How a node that does not run yet authenticates itself to the members of a cluster.
+pub(crate) struct ClientAuth {
+    pub credentials: Option<Credentials>,
+    /// Whether it also connects without TLS.
+    pub insecure: bool,
+    pub token: Option<String>,
+}
 
-/// Returns the credentials of a node that does not run yet, for its requests to the members of a
-/// cluster.
-pub(crate) fn credentials(config: &Config) -> Result<Option<Credentials>, StartError> {
-    Ok(choose_credentials(from_config::keyring(config)?, from_config::certificates(config)?))
+impl ClientAuth {
+    /// Reads the secret and the certificates that the settings name.
+    pub(crate) fn of(config: &Config) -> Result<ClientAuth, StartError> {
+        let credentials = choose_credentials(from_config::keyring(config)?, from_config::certificates(config)?);
+        // A token would limit the rights that the secret or a certificate gives.
+        let token = config.join_token.clone().filter(|_| credentials.is_none());
+        Ok(ClientAuth { credentials, insecure: config.insecure, token })
+    }
 }
 
 /// Runs a future that sends requests, and blocks until it completes. It runs on a separate thread,
@@ -63,19 +71,16 @@ pub(crate) fn is_of_cluster(status: &StatusResponse, founding_id: &str, unique_i
 }
 
 /// Creates a client whose calls fail at once if no member can be reached.
-fn connect(addresses: &[String], (credentials, insecure): &ClientAuth, discover: bool) -> Result<Client, JoinError> {
+fn connect(addresses: &[String], auth: &ClientAuth, discover: bool) -> Result<Client, JoinError> {
     let policy = RetryPolicy { unreachable_rounds_max: Some(1), ..RetryPolicy::default() };
     let mut client = Client::builder(addresses.iter().cloned())
-        .credentials(credentials.clone())
-        .insecure(*insecure)
+        .credentials(auth.credentials.clone())
+        .insecure(auth.insecure)
         .retry_policy(policy)
         .discover(discover)
         .sessions(false);
-    // A token would limit the rights that the secret or a certificate gives.
-    if credentials.is_none()
-        && let Some(token) = AuthSettings::of_process().join_token
-    {
-        client = client.token(&token).map_err(|error| JoinError::Invalid(error.message))?;
+    if let Some(token) = &auth.token {
+        client = client.token(token).map_err(|error| JoinError::Invalid(error.message))?;
     }
     client
         .connect()

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use drey_core::NodeId;
 use drey_core::system::Members;
-use drey_core::wire::handshake::PeerStatus;
+use drey_core::system::PeerStatus;
 
 /// The list of members. The shard of the system group updates it, and all shards read it.
 pub(crate) struct Roster {

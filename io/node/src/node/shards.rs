@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 
 use drey_core::config::{LogLimits, Timing, TransferLimits};
+use drey_core::format::FORMAT;
 use drey_core::limits::{UNAPPLIED_BYTES_MAX, VOTERS_MAX};
 use drey_core::log::{LogConfig, RecoveredLog, SegmentId};
 use drey_core::recovery::lost_store::Positions;
 use drey_core::storage_jobs::StorageWorker;
 use drey_core::store::{MemoryStore, Store, StoreError};
-use drey_core::wire::format::FORMAT;
 use drey_core::{NodeId, RecoverError, Shard, ShardId, start_shard};
 
 use super::handle::NodeHandle;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Instant;
 
-use drey_core::wire::format::FORMAT;
+use drey_core::format::FORMAT;
 use drey_core::wire::handshake::{HandshakeError, Hello, Refusal, RefusalDuration};
 use drey_core::wire::known_peers::{KnownPeers, Origin};
 use drey_core::{Incarnation, NodeId, ShardId};

@@ -7,11 +7,11 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use drey_core::format::FORMAT;
 use drey_core::limits::MEMBERS_MAX;
 use drey_core::log::SEGMENT_BYTES_DEFAULT;
 use drey_core::log::{RecoveredLog, Tail, TailKind};
 use drey_core::system::{Members, check_address};
-use drey_core::wire::format::FORMAT;
 
 use super::handle::NodeHandle;
 use super::maintenance::Maintenance;

@@ -3,8 +3,9 @@
 use std::rc::Rc;
 
 use drey_core::NodeId;
+use drey_core::system::PeerStatus;
 use drey_core::wire::fence::Fence;
-use drey_core::wire::handshake::{Demands, HandshakeError, Hello, PeerStatus, Refusal, RefusalDuration};
+use drey_core::wire::handshake::{Demands, HandshakeError, Hello, Refusal, RefusalDuration};
 use drey_core::wire::known_peers::Origin;
 use futures_lite::AsyncWriteExt;
 

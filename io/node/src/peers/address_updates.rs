@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use drey_core::format::FORMAT_WITH_MOVES;
 use drey_core::operation::{Command, Operation};
 use drey_core::system::{Member, SystemWrite};
-use drey_core::wire::format::FORMAT_WITH_MOVES;
 
 use crate::ClientId;
 use crate::runtime;

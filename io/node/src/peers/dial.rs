@@ -7,9 +7,9 @@ use std::io::ErrorKind;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use drey_core::format::FORMAT_WITH_RELAYS;
 use drey_core::system::Member;
 use drey_core::wire::address_rotation::AddressRotation;
-use drey_core::wire::format::FORMAT_WITH_RELAYS;
 use drey_core::wire::handshake::{HandshakeError, Refusal, RefusalDuration};
 use drey_core::wire::redial::Redial;
 use drey_core::wire::route::{RELAY_AFTER_MS, Route};

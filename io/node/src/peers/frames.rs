@@ -5,8 +5,8 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use drey_core::format::FORMAT_WITH_FLOW_CONTROL;
 use drey_core::placement::shard_of;
-use drey_core::wire::format::FORMAT_WITH_FLOW_CONTROL;
 use drey_core::wire::frame::{self, BulkyMessage, FrameReader};
 use drey_core::wire::{Envelope, Notice};
 use drey_core::{GroupId, NodeId};

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use drey_core::format::FORMAT_WITH_RELAYS;
 use drey_core::system::Member;
-use drey_core::wire::format::FORMAT_WITH_RELAYS;
 use drey_core::{NodeId, ShardId};
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future};
 use futures_rustls::TlsStream;

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use drey_core::archive::{Source, Writer};
-use drey_core::machine::{Failure, Machine};
+use drey_core::error::failure::Failure;
+use drey_core::machine::Machine;
 use drey_core::name::BucketName;
 use drey_core::recovery::salvage::salvage_history;
 use drey_core::store::{Read, StoreError};

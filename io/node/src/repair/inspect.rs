@@ -188,7 +188,7 @@ impl NodeFiles {
             groups: identity.groups,
             voters_max: VOTERS_MAX,
             changes_bytes_max: 0,
-            format: drey_core::wire::format::FORMAT,
+            format: drey_core::format::FORMAT,
             founders: if identity.joined { Vec::new() } else { identity.first_members() },
             timing: Timing::default(),
             log: LogLimits::default(),

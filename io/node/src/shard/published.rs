@@ -8,7 +8,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use drey_core::storage_jobs::StateView;
+use drey_core::machine::view::StateView;
 
 /// How long views are published after the last read.
 const UNUSED_MAX: Duration = Duration::from_secs(1);

@@ -278,7 +278,7 @@ impl OrderedJobs {
 
 #[cfg(test)]
 mod tests {
-    use drey_core::storage_jobs::Committed;
+    use drey_core::machine::apply::Committed;
     use drey_core::{LogIndex, Term};
 
     use super::*;

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use bytes::Bytes;
+use drey_core::format::FORMAT;
 use drey_core::store::{Store, WriteSet};
-use drey_core::wire::format::FORMAT;
 use drey_node::store::{LsmOptions, LsmStore};
 use tempfile::TempDir;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

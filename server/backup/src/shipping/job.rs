@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex, Weak};
 use std::thread;
 use std::time::Duration;
 
+use drey_core::format::FORMAT_WITH_FORKS;
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::printable::printable;
 use drey_core::shipping::{
-    Base, Destination, ForkCause, GroupFolder, InFork, Message, ObjectError, Origin, Progress, Published, Shipper,
+    Base, ForkCause, GroupFolder, InFork, Message, ObjectError, Origin, Progress, Published, Shipper,
 };
+use drey_core::system::Destination;
 use drey_core::system::{BackupChange, BackupSetting};
-use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_core::{GroupId, Term};
 use drey_node::NodeHandle;
 use drey_node::backup::LedGroup;

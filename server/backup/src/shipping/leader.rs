@@ -1,6 +1,7 @@
 //! A group that this node leads, as core's steps need it.
 
-use drey_core::shipping::{Base, Leader, Position, Tail};
+use drey_core::machine::entry::Position;
+use drey_core::shipping::{Base, Leader, Tail};
 use drey_core::store::StoreError;
 use drey_node::backup::LedGroup;
 

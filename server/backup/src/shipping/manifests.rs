@@ -5,9 +5,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use drey_core::Term;
+use drey_core::format::FORMAT_WITH_FORKS;
 use drey_core::placement::{SYSTEM_GROUP, all_groups};
 use drey_core::shipping::{Message, ObjectError, Progress, Published, Publisher, Writer};
-use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_node::backup::LedGroup;
 use drey_node::node::instruments::members;
 

@@ -3,7 +3,6 @@
 
 use std::path::Path;
 
-use drey_node::auth::process_settings::AuthSettings;
 use drey_node::runtime::{RuntimeChoice, RuntimeKind};
 use drey_node::{AnonymousClients, Config, FoundingMember};
 use drey_tls::ClusterSecret;
@@ -34,13 +33,12 @@ impl Startup {
         let admin_token = args.admin_token_file.as_deref().map(read_admin_token).transpose();
         let admin_token =
             admin_token.map_err(|why| refusal(Exit::Usage, &why, "drey secret > FILE, which makes a good token"))?;
-        let config = node_config(args, common);
+        let mut config = node_config(args, common);
         check_security(args, &config)?;
         // The file of the token may be for commands, and not exist before the cluster has its first administrator.
         let token =
             if args.join.is_empty() { common.token.token().unwrap_or_default() } else { common.token.token()? };
-        let join_token = token.or_else(|| admin_token.clone());
-        AuthSettings { join_token }.install();
+        config.join_token = token.or_else(|| admin_token.clone());
         Ok(Startup { config, admin_token })
     }
 }

@@ -4,8 +4,8 @@
 //! from the old one, if it has not changed meanwhile. A failure in between leaves it in both.
 
 use bytes::Bytes;
-use drey_core::machine::eviction::mark_default_ttls;
 use drey_core::name::{BucketName, Key};
+use drey_core::operation::ttl_flags::mark_default_ttls;
 use drey_core::operation::{BatchOp, Condition, Entry, ReadMode, WriteId};
 use drey_core::system::Permission;
 use drey_core::{Error, Version};

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use drey_core::executor::{Outcome, Overlay, Task, Waiter};
 use drey_core::limits::BATCH_BYTES_MAX;
 use drey_core::name::{BucketName, Key, KeyRange};
-use drey_core::scheduler::cost::Cost;
+use drey_core::operation::cost::Cost;
 use drey_core::system::Permission;
 use drey_core::{Error, Version, small_limits};
 use drey_node::Extension;

@@ -3,10 +3,10 @@
 use std::borrow::Cow;
 
 use drey_core::limits::{HISTORY_MS_MAX, HISTORY_MS_MIN};
-use drey_core::machine::settings::LimitsChange;
 use drey_core::name::BucketName;
 use drey_core::operation::BucketInfo;
 use drey_core::operation::bucket_state::BucketState;
+use drey_core::operation::policy::LimitsChange;
 use drey_core::operation::replication::ImportInfo;
 use drey_core::{Error, Version};
 use drey_node::calls::protection;

@@ -1,8 +1,8 @@
 //! Quotas that bind the users of a bucket, including those with the permission `admin` for it.
 
 use drey_core::Error;
-use drey_core::machine::settings::LimitsChange;
 use drey_core::name::BucketName;
+use drey_core::operation::policy::LimitsChange;
 use drey_core::system::access::Record;
 use drey_node::calls::quotas;
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use drey_core::Error;
+use drey_core::format::{FORMAT_WITH_HOMES, FORMAT_WITH_LOGOUTS};
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Reply, Write};
 use drey_core::system::access::AccessChange;
 use drey_core::system::{Identities, Members};
-use drey_core::wire::format::{FORMAT_WITH_HOMES, FORMAT_WITH_LOGOUTS};
 use drey_node::auth::last_uses::LastUses;
 use drey_node::runtime;
 use futures_lite::future;

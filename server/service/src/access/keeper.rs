@@ -4,10 +4,10 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use drey_core::Error;
+use drey_core::format::FORMAT_WITH_HOMES;
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Write};
 use drey_core::system::access::{AccessChange, Record};
-use drey_core::wire::format::FORMAT_WITH_HOMES;
 use drey_node::NodeHandle;
 use drey_node::auth::admission::unstored_admissions;
 use drey_node::calls::Ask;

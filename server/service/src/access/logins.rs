@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use drey_core::Error;
+use drey_core::format::FORMAT_WITH_FORKS;
 use drey_core::system::access::{Logouts, Record, RecordName, Session, User};
-use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_node::{AccessRules, runtime};
 use drey_tls::{Login, hash_token, random_bytes};
 

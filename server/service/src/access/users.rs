@@ -8,6 +8,7 @@ use drey_client::proto::{
     RotateTokenRequest, Token, TokenSecret, UpdateTokenRequest,
 };
 use drey_core::Error;
+use drey_core::format::FORMAT_WITH_FORKS;
 use drey_core::name::BucketName;
 use drey_core::operation::Write;
 use drey_core::system::access::{
@@ -15,7 +16,6 @@ use drey_core::system::access::{
     SecretKind, User,
 };
 use drey_core::system::{Identities, SystemWrite};
-use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_node::auth::last_uses::{LastUses, UseTimes};
 use drey_node::runtime;
 use drey_tls::{generate_token, hash_token, revocation_of};

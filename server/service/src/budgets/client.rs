@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use drey_core::limits::{REPLY_BYTES_MAX, VIEWS_MAX};
-use drey_core::scheduler::cost::Cost;
+use drey_core::operation::cost::Cost;
 use drey_core::{Error, small_limits};
 use drey_node::admission::ConnectionClass;
 use drey_node::{Admission, ClientId, mailbox, runtime};

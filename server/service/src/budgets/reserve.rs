@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drey_core::Error;
-use drey_core::scheduler::cost::Cost;
+use drey_core::operation::cost::Cost;
 use drey_node::runtime;
 
 use super::budget::{Budget, Limit, Permit};

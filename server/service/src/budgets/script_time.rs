@@ -1,7 +1,4 @@
 //! The time limit of Redis scripts, `--max-script-time`.
-//!
-//! The limit is no field of [`Settings`](super::Settings), because programs may build those from all
-//! their fields.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

@@ -132,7 +132,7 @@ fn no_identity_takes_all_of_a_budget_with_any_number_of_connections() {
         ("writes", |client| {
             Some(Box::new(
                 block_on(client.queue_write(
-                    drey_core::scheduler::cost::Cost { bytes: PART / 8, ..Default::default() },
+                    drey_core::operation::cost::Cost { bytes: PART / 8, ..Default::default() },
                     None,
                     &mut 0,
                 ))

@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use drey_core::Error;
-use drey_core::scheduler::cost::Cost;
+use drey_core::operation::cost::Cost;
 
 use crate::Call;
 use crate::budgets::{Held, Resource};

@@ -12,8 +12,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use drey_core::name::BucketName;
+use drey_core::operation::cost::Cost;
 use drey_core::operation::{Command, Operation, ReadMode, ReadOp, Reply, Write};
-use drey_core::scheduler::cost::Cost;
 use drey_core::{Error, GroupId};
 use drey_node::calls::Ask;
 use drey_node::metrics::Started;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
-use drey_core::archive::is_unfinished;
 use drey_core::copies::CopyStatus;
 use drey_core::disk_space::IndexMemory;
 use drey_core::operation::ReadMode;
 use drey_core::operation::bucket_state::{BucketState, Omission};
 use drey_core::placement::SYSTEM_GROUP;
 use drey_core::system::regions::Regions;
+use drey_core::unfinished_buckets::is_unfinished;
 use drey_core::{DiskSpaceLevel, Error, NodeId};
 use drey_node::calls::buckets::join_all;
 use drey_node::calls::states;

@@ -6,8 +6,8 @@ use std::marker::PhantomData;
 
 use bytes::Bytes;
 use drey_core::limits::BATCH_OPS_MAX;
-use drey_core::machine::eviction::mark_default_ttls;
 use drey_core::name::{Key, KeyRange};
+use drey_core::operation::ttl_flags::mark_default_ttls;
 use drey_core::operation::{BatchOp, Condition, OpResult};
 use drey_core::{Error, Version};
 use drey_node::calls::requests::{self};

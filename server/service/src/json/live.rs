@@ -144,7 +144,7 @@ pub fn events(news: &TailResponse) -> impl Iterator<Item = EventView<'_>> {
     news.items.iter().filter_map(event).chain(dropped)
 }
 
-/// An event with the fields that [`EventView`] cannot get, because programs may match it.
+/// An event, with the details of its call.
 #[derive(Serialize, JsonSchema)]
 #[schemars(rename = "DetailedEvent")]
 pub struct DetailedEvent<'a> {

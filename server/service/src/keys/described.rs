@@ -1,11 +1,11 @@
 //! Buckets as clients see them: with their counts, and with all that they have apart from their keys.
 
 use drey_core::Error;
+use drey_core::format::FORMAT_WITH_FORKS;
 use drey_core::name::BucketName;
 use drey_core::operation::bucket_state::BucketState;
 use drey_core::operation::{BucketInfo, ReadMode};
 use drey_core::system::Permission;
-use drey_core::wire::format::FORMAT_WITH_FORKS;
 use drey_node::calls::states::{self};
 
 use super::counts::{self, KeyCount};

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use drey_client::proto::{PromoteRequest, PromoteResponse, StandbyStatus, StatusRequest, StatusResponse};
 use drey_core::Error;
+use drey_core::format::{FORMAT_WITH_REGIONS, FORMAT_WITH_SIGNED_FENCES};
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Operation, Write};
 use drey_core::system::Member;
 use drey_core::system::regions::{RegionChange, check_region};
-use drey_core::wire::format::{FORMAT_WITH_REGIONS, FORMAT_WITH_SIGNED_FENCES};
 use drey_node::NodeHandle;
 use drey_node::calls::Ask;
 use drey_node::calls::buckets::join_all;

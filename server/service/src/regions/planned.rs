@@ -3,11 +3,11 @@
 
 use drey_client::proto::{PromoteResponse, StatusResponse};
 use drey_core::Error;
+use drey_core::format::FORMAT_WITH_REGIONS;
 use drey_core::limits::VOTERS_MAX;
 use drey_core::operation::Operation;
 use drey_core::system::regions::RegionChange;
 use drey_core::system::{Member, Members, Vote};
-use drey_core::wire::format::FORMAT_WITH_REGIONS;
 use drey_node::calls::Ask;
 use drey_node::calls::requests::{FromReply, MembersReply};
 

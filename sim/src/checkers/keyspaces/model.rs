@@ -166,7 +166,6 @@ impl Run<'_> {
                 Operand::Puts(other) => number(|key| key.puts, *other),
                 Operand::Lease(other) => number(|key| key.lease, *other),
                 Operand::Value(other) => key.map(|key| key.entry.value.cmp(other)),
-                _ => unreachable!("the workload has no such operand"),
             };
             order.is_some_and(|order| match relation {
                 Relation::Equal => order.is_eq(),

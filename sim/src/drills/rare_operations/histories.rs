@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use drey_core::archive::{Part, Record, expiring_batches, restoring_batches, unfinished_names};
+use drey_core::archive::{Part, Record, expiring_batches, restoring_batches};
 use drey_core::limits::{BUCKETS_PER_GROUP_MAX, FORMER_VALUE_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{ChangesRead, Moment, Page, ReadOp, Reply, Write};
+use drey_core::unfinished_buckets::unfinished_names;
 use drey_core::{Error, Version};
 
 use super::archives::archive;

@@ -1,8 +1,8 @@
 //! A bucket gets a maximum size below its size, and then evicts keys.
 
 use drey_core::collection::Kind;
-use drey_core::machine::settings::{LimitsChange, Policy};
 use drey_core::name::KeyRange;
+use drey_core::operation::policy::{LimitsChange, Policy};
 use drey_core::operation::{BatchOp, ReadOp, Reply, Write};
 
 use super::collections::{load, part};

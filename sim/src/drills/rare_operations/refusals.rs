@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 use drey_core::NodeId;
-use drey_core::archive::unfinished_names;
 use drey_core::operation::Write;
 use drey_core::system::regions::RegionChange;
+use drey_core::unfinished_buckets::unfinished_names;
 
 use crate::drills::client::{DrillClient, Stop};
 use crate::scenarios::regions::region_request;

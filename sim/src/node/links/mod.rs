@@ -20,10 +20,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use drey_core::format::{FORMAT_OLDEST, FORMAT_WITH_MOVES};
 use drey_core::system::Members;
+use drey_core::system::PeerStatus;
 use drey_core::wire::address_rotation::AddressRotation;
-use drey_core::wire::format::{FORMAT_OLDEST, FORMAT_WITH_MOVES};
-use drey_core::wire::handshake::{FIXED_BYTES, HandshakeError, Hello, PeerStatus};
+use drey_core::wire::handshake::{FIXED_BYTES, HandshakeError, Hello};
 use drey_core::wire::known_peers::{KnownPeers, Origin};
 use drey_core::wire::outbox::{Outbox, SendError};
 use drey_core::wire::redial::Redial;

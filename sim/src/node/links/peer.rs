@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use drey_core::format::FORMAT;
 use drey_core::wire::address_rotation::AddressRotation;
-use drey_core::wire::format::FORMAT;
 use drey_core::wire::handshake::Hello;
 use drey_core::wire::outbox::Outbox;
 use drey_core::wire::redial::Redial;

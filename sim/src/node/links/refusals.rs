@@ -1,7 +1,8 @@
 //! Handshakes that a node must refuse. Simulated links only drop them, so this plays both ends of a
 //! real connection: the node answers with a refusal, and the other end has to understand it.
 
-use drey_core::wire::handshake::{HandshakeError, Hello, PeerStatus, Refusal, RefusalDuration};
+use drey_core::system::PeerStatus;
+use drey_core::wire::handshake::{HandshakeError, Hello, Refusal, RefusalDuration};
 use drey_core::wire::known_peers::{KnownPeers, Origin};
 use drey_core::{Incarnation, NodeId};
 

@@ -4,7 +4,7 @@
 //! A relayed link takes the datagrams of the direct one. It delivers for as long as both of its hops would.
 
 use drey_core::NodeId;
-use drey_core::wire::format::FORMAT_WITH_RELAYS;
+use drey_core::format::FORMAT_WITH_RELAYS;
 use drey_core::wire::route::{RELAY_AFTER_MS, Route};
 
 use super::Links;

@@ -26,9 +26,6 @@ use crate::trace::fingerprint::OutputFingerprint;
 use crate::workloads::random_writes;
 use crate::world::shared::Shared;
 
-// The name of earlier releases.
-pub use self::EffectRunner as Performer;
-
 /// The buckets of workloads that may have a maximum size.
 const BOUNDED_BUCKETS: [&str; 5] = ["hoard", "cache", "collections", "queues", "sometimes-history"];
 

@@ -21,11 +21,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use drey_core::config::{Config, LiveSettings};
+use drey_core::format::FORMAT;
 use drey_core::log::SegmentId;
 use drey_core::placement::shard_of;
 use drey_core::scheduler::storage::StorageRequest;
 use drey_core::storage_jobs::{StorageDone, StorageJob, StorageWorker};
-use drey_core::wire::format::FORMAT;
 use drey_core::wire::known_peers::KnownPeers;
 use drey_core::wire::route::check_every_ms;
 use drey_core::{DiskSpace, GroupId, Inbox, Input, NodeId, Output, RequestId, Shard, turn};

@@ -7,10 +7,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drey_core::copies::{ChunkStart, CopyWarning, SpoolJob};
 use drey_core::executor::Round;
+use drey_core::machine::view::StateView;
 use drey_core::scheduler::storage::StorageRequest;
-use drey_core::storage_jobs::{
-    BackgroundRead, Preparation, Reader, SlowRead, StateView, StorageDone, StorageJob, TicketedRead,
-};
+use drey_core::storage_jobs::{BackgroundRead, Preparation, Reader, SlowRead, StorageDone, StorageJob, TicketedRead};
 use drey_core::wire::Notice;
 use drey_core::{Effects, GroupId, LogIndex, NodeId, Output, Ticket};
 

@@ -1,11 +1,13 @@
 //! What a process gives to the [continuous backup](crate::backups).
 
+use drey_core::format::FORMAT;
 use drey_core::machine::Machine;
+use drey_core::machine::entry::Position;
 use drey_core::name::BucketName;
 use drey_core::operation::{Command, Write};
 use drey_core::placement::SYSTEM_GROUP;
-use drey_core::shipping::{Base, Destination, Leader, Position, Progress, Tail};
-use drey_core::wire::format::FORMAT;
+use drey_core::shipping::{Base, Leader, Progress, Tail};
+use drey_core::system::Destination;
 use drey_core::{GroupId, LogIndex, Term};
 
 use super::Process;

@@ -5,9 +5,10 @@ use bytes::Bytes;
 use drey_core::collection::{Kind, Part};
 use drey_core::executor::{Overlay, TaskView};
 use drey_core::name::BucketName;
-use drey_core::operation::replication::{ImportInfo, ReplicationStep, Token, staged_name};
+use drey_core::operation::replication::{ImportInfo, ReplicationStep, Token};
 use drey_core::operation::{BatchOp, Operation, ReadMode, ReadOp, Reply, Write};
 use drey_core::placement::group_of;
+use drey_core::unfinished_buckets::staged_name;
 
 use super::write_to;
 use crate::checkers::Violation;

@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 
 use bytes::{Buf, Bytes};
 use drey_core::collection::Kind;
-use drey_core::executor::{Overlay, TaskPosition, TaskView};
+use drey_core::collection::operation::TaskPosition;
+use drey_core::executor::{Overlay, TaskView};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::{BatchOp, Condition, Reply, Write};
 use drey_core::{LogIndex, Version};

@@ -1,7 +1,8 @@
 //! The tasks of the workload, as a node runs them. Each changes keys and their models, and compares them.
 
 use bytes::Bytes;
-use drey_core::collection::{Failure, Kind};
+use drey_core::collection::Kind;
+use drey_core::error::failure::Failure;
 use drey_core::executor::{Overlay, TaskView};
 use drey_core::name::{Key, KeyRange};
 use drey_core::operation::Entry;

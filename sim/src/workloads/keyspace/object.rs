@@ -11,9 +11,6 @@ use drey_core::{Error, GroupId, Version};
 use crate::checkers::history::{Call, Found, Guard, Outcome, Slot, Step, ValueId};
 use crate::rng::Rng;
 
-// The name of earlier releases.
-pub use self::Interpretation as Meaning;
-
 /// Some keys of one bucket.
 #[derive(Clone, Debug)]
 pub struct Object {

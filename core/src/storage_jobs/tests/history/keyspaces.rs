@@ -1,16 +1,16 @@
 //! What the simulator's small keyspace does not reach: limits, counts of many keys, imports, restores.
 
-use proptest::prelude::*;
-
-use super::*;
-use crate::limits::{FORMER_VALUE_BYTES_MAX, LEASE_GRACE_MS, REMOVED_KEYS_MAX};
-use crate::operation::keyspace::{
+use drey_types::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_KEYSPACES};
+use drey_types::limits::{FORMER_VALUE_BYTES_MAX, LEASE_GRACE_MS, REMOVED_KEYS_MAX};
+use drey_types::operation::keyspace::{
     EventsEnd, EventsRead, Found, ImportStep, ImportedChange, KeyspaceRead, KeyspaceWrite, Lease, Outcome, Query,
     Refusal,
 };
-use crate::operation::{RangeRead, Transaction, TransactionOp, TransactionResult};
+use drey_types::operation::{RangeRead, Transaction, TransactionOp, TransactionResult};
+use proptest::prelude::*;
+
+use super::*;
 use crate::storage_jobs::inspection::AtRest;
-use crate::wire::format::{FORMAT_WITH_BOUNDS, FORMAT_WITH_KEYSPACES};
 
 fn numbered(number: usize) -> Bytes {
     format!("{number:05}").into()
@@ -43,7 +43,7 @@ impl Replica {
 
     fn fill(&mut self, numbers: std::ops::Range<usize>, lease: u64) {
         let put = |number: &usize| {
-            let key = crate::name::Key::new(numbered(*number)).unwrap();
+            let key = drey_types::name::Key::new(numbered(*number)).unwrap();
             TransactionOp::Set { key, value: Some("v".into()), lease: Some(lease), with_previous: false }
         };
         for some in Vec::from_iter(numbers).chunks(4_000) {

@@ -5,13 +5,14 @@ mod model;
 mod rules;
 mod transactions;
 
-use super::*;
-use crate::error::Error;
-use crate::name::KeyRange;
-use crate::operation::{
+use drey_types::Version;
+use drey_types::error::Error;
+use drey_types::name::KeyRange;
+use drey_types::operation::{
     BatchOp, Change, ChangeKind, Changes, ChangesRead, Entry, HistoryInfo, Moment, ReadOp, Reply, Write,
 };
-use crate::types::Version;
+
+use super::*;
 
 const DAY_MS: u64 = 86_400_000;
 const EMPTY: Write =

@@ -3,11 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use drey_types::format::FORMAT_WITH_BOUNDS;
 use proptest::prelude::*;
 
 use super::*;
 use crate::storage_jobs::tests::snapshots::transfer;
-use crate::wire::format::FORMAT_WITH_BOUNDS;
 
 const KEYS: [&[u8]; 7] = [b"\0", b"\0\0", b"a", b"a\0", b"a\0\xff", b"a\x01", b"\xff"];
 

@@ -1,10 +1,11 @@
 //! Times, limits, and the beginning and the end of a history.
 
+use drey_types::limits::{COMPACTED_PER_STAMP, EMPTYINGS_KEPT_MAX, KEY_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEWS_MAX};
+use drey_types::small_limits::VALUE_BYTES_MAX;
+use drey_types::store::Store;
+
 use super::*;
-use crate::limits::{COMPACTED_PER_STAMP, EMPTYINGS_KEPT_MAX, KEY_BYTES_MAX, VIEW_IDLE_MS_MAX, VIEWS_MAX};
-use crate::small_limits::VALUE_BYTES_MAX;
 use crate::storage_jobs::tests::snapshots::transfer;
-use crate::store::Store;
 
 fn many_puts(count: usize, ttl_ms: Option<u64>) -> Write {
     Write::Batch {
@@ -143,7 +144,11 @@ fn versions_that_lost_writes_may_have_had_are_never_served() {
     replica.write(set("k", "kept")).unwrap();
     let (exported, _) = replica.pages(ReadOp::Export { bucket: name("h") }).unwrap();
     let (mut store, mut machine) = (replica.worker.store().clone(), replica.machine().clone());
-    store.write(machine.continue_alone(NodeId(1), 1, false).unwrap()).unwrap();
+    store
+        .write(
+            machine.continue_alone(NodeId(1), crate::raft::Configuration::of([NodeId(1)]).encode(), 1, false).unwrap(),
+        )
+        .unwrap();
     let survivor = Replica { worker: worker(store), clock_ms: DAY_MS, format: 0 };
     replica.write(set("k", "lost")).unwrap();
     replica.restore(&exported);
@@ -160,7 +165,7 @@ fn versions_that_lost_writes_may_have_had_are_never_served() {
 
 #[test]
 fn each_version_of_a_busy_key_is_found_through_its_chain() {
-    let mut replica = Replica { format: crate::wire::format::FORMAT_WITH_BOUNDS, ..Replica::keeping(DAY_MS) };
+    let mut replica = Replica { format: drey_types::format::FORMAT_WITH_BOUNDS, ..Replica::keeping(DAY_MS) };
     // A large value ends a chain early.
     let value = |version: u64| if version == 20 { "x".repeat(70_000) } else { version.to_string() };
     (3..=40).for_each(|version| drop(replica.write(set("k", value(version))).unwrap()));
@@ -176,7 +181,7 @@ fn each_version_of_a_busy_key_is_found_through_its_chain() {
 
 #[test]
 fn two_puts_in_each_version_make_no_endless_chain() {
-    let mut replica = Replica { format: crate::wire::format::FORMAT_WITH_BOUNDS, ..Replica::keeping(DAY_MS) };
+    let mut replica = Replica { format: drey_types::format::FORMAT_WITH_BOUNDS, ..Replica::keeping(DAY_MS) };
     replica.write(set("k", "3")).unwrap();
     for version in 4..200 {
         let put = |value: String| BatchOp::Put { key: key("k"), value: value.into(), ttl_ms: None };
@@ -199,7 +204,10 @@ fn a_restore_converts_times_as_the_leader_says() {
     let mut other = Replica::plain();
     other.write(Write::SkipVersions { last: Version(1_000) }).unwrap();
     for (part, steps) in (0..).zip(exported.iter().filter_map(Entry::history_part)) {
-        let steps = crate::machine::steps_with_walls_ahead(steps, replica.machine().clock().stamp.walls_ahead_ms + 500);
+        let steps = drey_types::operation::replay::steps_with_walls_ahead(
+            steps,
+            replica.machine().clock().stamp.walls_ahead_ms + 500,
+        );
         other.write(extended(Write::Replay { part, steps, is_copy: false })).unwrap();
     }
     assert_eq!(other.info().first_ms, replica.info().first_ms - 500);

@@ -1,10 +1,11 @@
 //! Transactions with ranges and nested branches.
 
-use super::*;
-use crate::limits::TRANSACTION_DEPTH_MAX;
-use crate::operation::{
+use drey_types::limits::TRANSACTION_DEPTH_MAX;
+use drey_types::operation::{
     Branch, Comparison, Condition, Operand, RangeRead, Relation, Transaction, TransactionOp, TransactionResult,
 };
+
+use super::*;
 
 fn prefix(prefix: &'static str) -> KeyRange {
     KeyRange::prefix(prefix.into()).unwrap()

@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use drey_core::NodeId;
+use drey_core::format::FORMAT_WITH_MEMBER_KEYS;
 use drey_core::limits::MEMBERS_MAX;
-use drey_core::wire::format::FORMAT_WITH_MEMBER_KEYS;
-use drey_core::wire::handshake::PeerStatus;
+use drey_core::system::PeerStatus;
 use drey_tls::{MemberKey, PublicKey, random_bytes};
 use serde::{Deserialize, Serialize};
 

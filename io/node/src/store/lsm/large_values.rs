@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use bytes::Bytes;
+use drey_core::format::FORMAT_WITH_OUTLINES;
 use drey_core::machine::outlines::header_len;
 use drey_core::store::outline::{Detail, Outline, VisitOutline};
 use drey_core::store::{StoreError, Visit, WriteSet};
-use drey_core::wire::format::FORMAT_WITH_OUTLINES;
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_128;
 

@@ -14,10 +14,10 @@
 
 use std::io::{self, ErrorKind};
 
+use drey_core::format::{FORMAT_WITH_FORKS, FORMAT_WITH_OUTLINES};
 use drey_core::machine::keys::is_read_before_format;
 use drey_core::machine::outlines::header_len;
 use drey_core::store::outline::Outline;
-use drey_core::wire::format::{FORMAT_WITH_FORKS, FORMAT_WITH_OUTLINES};
 use lsm_tree::Result;
 
 use super::KEY_BYTES_MAX;

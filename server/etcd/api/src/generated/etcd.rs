@@ -1565,27 +1565,6 @@ pub struct AuthStatusResponse {
 #[derive(serde::Serialize)]
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotResponse {
-    #[prost(message, optional, tag = "1")]
-    #[serde(
-        rename = "header",
-        alias = "header",
-        deserialize_with = "crate::json::or_default",
-        skip_serializing_if = "crate::json::is_default"
-    )]
-    pub header: ::core::option::Option<Header>,
-    #[prost(bytes = "bytes", tag = "3")]
-    #[serde(
-        rename = "blob",
-        alias = "blob",
-        with = "crate::json::One::<crate::json::Plain>",
-        skip_serializing_if = "crate::json::is_default"
-    )]
-    pub blob: ::prost::bytes::Bytes,
-}
-/// The same message with the fields that a node sends. The Rust type of the one above is released, and cannot grow.
-#[derive(serde::Serialize)]
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct SnapshotPartResponse {
     #[prost(uint64, tag = "2")]
     #[serde(
         rename = "remaining_bytes",

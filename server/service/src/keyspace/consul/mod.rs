@@ -6,6 +6,7 @@ mod sessions;
 
 use std::time::Duration;
 
+use drey_core::format::{FORMAT_WITH_FORKS, corrections};
 use drey_core::limits::{KEPT_REPLY_BYTES_MAX, REPLY_BYTES_MAX};
 use drey_core::name::{BucketName, KeyRange};
 use drey_core::operation::keyspace::{Found, Header, KeyspaceWrite, Outcome, Query};
@@ -14,7 +15,6 @@ use drey_core::operation::{
 };
 use drey_core::system::Permission;
 use drey_core::system::access::{CONSUL_BUCKET, Privileges};
-use drey_core::wire::format::{FORMAT_WITH_FORKS, corrections};
 use drey_core::{Error, Version, small_limits};
 use drey_node::calls::requests::{self, LastRemovalReply};
 use drey_node::{ClientId, runtime};

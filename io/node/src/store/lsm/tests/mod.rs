@@ -101,7 +101,7 @@ impl Driven {
 
     fn separating_if(self, separates_values: bool) -> Driven {
         if separates_values {
-            self.tree.raise_format(drey_core::wire::format::FORMAT);
+            self.tree.raise_format(drey_core::format::FORMAT);
         }
         self
     }

@@ -1,7 +1,7 @@
 //! Tests of reads that need no values.
 
+use drey_core::format::FORMAT_WITH_OUTLINES;
 use drey_core::machine::keys::Generation;
-use drey_core::wire::format::FORMAT_WITH_OUTLINES;
 use drey_core::{GroupId, Version};
 
 use super::*;

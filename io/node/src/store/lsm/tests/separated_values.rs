@@ -39,7 +39,7 @@ fn compactions_separate_the_values_of_an_earlier_format() {
         driven.flush((1 + flush..400).step_by(3).map(|number| (number, Some(value(number + flush, 4 << 10)))));
     }
     assert!(!is_separated(&driven.tree, &key(1)));
-    driven.tree.raise_format(drey_core::wire::format::FORMAT);
+    driven.tree.raise_format(drey_core::format::FORMAT);
     driven.work();
     assert!((1..100).all(|number| is_separated(&driven.tree, &key(number))));
     let expected = driven.expected.clone();
