@@ -8,7 +8,6 @@ use drey_types::name::BucketName;
 
 /// One free decision of the state machine.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "inspection"), expect(dead_code, reason = "only the model reads them"))]
 pub enum Choice {
     /// A sweep has removed this expired key.
     Expired(BucketName, Bytes),

@@ -420,6 +420,7 @@ impl DataPrefix {
     }
 
     /// Returns the length of the prefix.
+    #[expect(clippy::len_without_is_empty, reason = "a prefix is never empty")]
     pub fn len(&self) -> usize {
         usize::from(self.0.len)
     }

@@ -65,14 +65,6 @@ impl Membership {
         self.confirmation = Membership::recovered(voters, founders).confirmation;
     }
 
-    /// Notes which leaving members run. A follower does so too, because it may be the next leader.
-    fn see_leaving(&mut self, members: &Members, turn: &Turn) {
-        let now_ms = turn.now.mono_ms;
-        self.leaving_seen_ms.retain(|_, seen_ms| now_ms < *seen_ms + DEAD_AFTER_MS);
-        let linked = members.iter().filter(|member| member.leaving.is_some() && turn.peers_up.contains(&member.id));
-        self.leaving_seen_ms.extend(linked.map(|member| (member.id, now_ms)));
-    }
-
     /// Notes the voters of a new configuration.
     pub(super) fn configuration_changed(&mut self, voters: &[NodeId]) {
         self.confirmation.is_wanted = voters != self.confirmation.voters;
@@ -81,11 +73,18 @@ impl Membership {
 }
 
 impl Replica {
+    /// Notes which leaving members run. A follower does so too, because it may be the next leader.
+    pub(crate) fn see_leaving(&mut self, members: &Members, turn: &Turn) {
+        let now_ms = turn.now.mono_ms;
+        self.membership.leaving_seen_ms.retain(|_, seen_ms| now_ms < *seen_ms + DEAD_AFTER_MS);
+        let linked = members.iter().filter(|member| member.leaving.is_some() && turn.peers_up.contains(&member.id));
+        self.membership.leaving_seen_ms.extend(linked.map(|member| (member.id, now_ms)));
+    }
+
     /// Takes the next step towards the cluster's members, if this member leads and no other step is
     /// under way. Returns reports for the system group.
     pub(crate) fn reconcile(&mut self, members: &Members, turn: &mut Turn) -> Vec<SystemWrite> {
         self.membership.awaited.clear();
-        self.membership.see_leaving(members, turn);
         if !self.raft.is_settled() || self.is_installing() {
             return Vec::new();
         }

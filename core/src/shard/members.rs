@@ -98,8 +98,10 @@ impl Shard {
     /// Changes the voters and learners of each group that this shard leads, until they match the
     /// cluster's members.
     pub(super) fn reconcile(&mut self, now: Tick, out: &mut Vec<Output>) {
-        let Some(members) = self.members.clone().filter(|members| !members.has_unconfirmed()) else { return };
-        if !self.has_current_members() {
+        let Some(members) = self.members.clone() else { return };
+        // A link shows that a member runs, also while the list of members may be outdated.
+        self.for_each_replica(now, out, |replica, turn| replica.see_leaving(&members, turn));
+        if members.has_unconfirmed() || !self.has_current_members() {
             return;
         }
         let mut reports = Vec::new();

@@ -206,6 +206,7 @@ impl Script {
                 cluster.node(words.number(1)).tell(&Input::Settings(settings));
             }
             "doubt-members" => cluster.node(words.number(1)).require_member_changes(None),
+            "trust-members" => cluster.node(words.number(1)).require_member_changes(Some(0)),
             "alter" => alter(cluster.node(words.number(1)), words.at(2)),
             "copy-disk" => {
                 let node = cluster.node(words.number(1));

@@ -56,6 +56,11 @@ fn print(common: &CommonArgs) -> Result<(), Failure> {
     Ok(output.finish()?)
 }
 
+/// Runs `drey version`.
+pub fn version(common: &CommonArgs) -> ExitCode {
+    exit_code(print(common).map(|()| ExitCode::SUCCESS))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -66,9 +71,4 @@ mod tests {
         assert_eq!(build.describe(), "0.1.7 (commit 0123abcd, data format 21)");
         assert_eq!(Build { commit: None, ..build }.describe(), "0.1.7 (data format 21)");
     }
-}
-
-/// Runs `drey version`.
-pub fn version(common: &CommonArgs) -> ExitCode {
-    exit_code(print(common).map(|()| ExitCode::SUCCESS))
 }

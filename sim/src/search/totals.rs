@@ -28,6 +28,8 @@ const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("read", "ChangesEnd", OF_THE_SHARD),
     ("read", "StoredChanges", OF_THE_SHARD),
     ("read", "KeptReply", OF_THE_SHARD),
+    ("read", "ReadIndex", OF_A_BATCH),
+    ("answer", "ReadIndex", OF_A_BATCH),
     ("answer", "ChangesAwaited", STAYS),
     ("answer", "HistoryAwaited", STAYS),
     ("answer", "ExpiryAwaited", STAYS),
@@ -35,6 +37,7 @@ const EXPECTED_MISSING: &[(&str, &str, &str)] = &[
     ("answer", "KeptError", STAYS),
 ];
 const OF_THE_SHARD: &str = "only the shard itself sends it to its store";
+const OF_A_BATCH: &str = "no client sends it: a node does, for a batch of reads";
 const STAYS: &str = "it never leaves the shard";
 const NOT_OF_CORE: &str = "only the parts around core return it";
 

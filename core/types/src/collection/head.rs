@@ -52,6 +52,7 @@ impl Head {
         }
     }
 
+    #[expect(clippy::len_without_is_empty, reason = "callers need the number")]
     pub fn len(&self) -> u64 {
         self.tables[ELEMENTS].totals.count
     }

@@ -60,6 +60,7 @@ impl<'a> CommandWriter<'a> {
     }
 
     /// Returns how many bytes were written.
+    #[expect(clippy::len_without_is_empty, reason = "it is a size in bytes")]
     pub fn len(&self) -> usize {
         self.len
     }

@@ -35,6 +35,7 @@ impl Portions {
         Portions { command: Some((command, 0, Bookmark::default())), next: head.into(), offset: 0, len }
     }
 
+    #[expect(clippy::len_without_is_empty, reason = "it is a size in bytes")]
     pub fn len(&self) -> usize {
         self.len
     }
