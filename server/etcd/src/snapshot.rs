@@ -26,7 +26,7 @@ const LEASES_PER_STEP: usize = 4_096;
 const LEASE_BYTES: usize = 48;
 /// etcd knows only leases. So a key with a TTL of its own gets a lease whose id is this number plus its seconds.
 const FIRST_LEASE_OF_TTLS: u64 = 0x7d00 << 48;
-/// Those seconds are rounded up to so many binary digits, which bounds the number of such leases.
+/// A key's TTL in seconds is rounded up to this many binary digits, which bounds the number of such leases.
 const TTL_DIGITS: u32 = 6;
 
 pub(crate) struct Snapshot {

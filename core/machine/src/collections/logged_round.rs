@@ -1,4 +1,5 @@
-//! A logged round: tasks whose [operations](drey_types::collection::operation) run only once, when their entry is applied.
+//! A logged round: tasks whose [operations](drey_types::collection::operation) run only once, when their entry is
+//! applied.
 //!
 //! Each collection is opened and stored once, so its edited pages stay decoded in between. Anything unusual refuses the
 //! whole round, and its leader then runs the tasks itself.

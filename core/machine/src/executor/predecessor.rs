@@ -16,7 +16,7 @@ const CHAIN_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug, Default)]
 pub struct Predecessor {
-    /// That of its [`Link`](crate::rounds::links::Link).
+    /// The number of the round's [`Link`](crate::rounds::links::Link).
     pub number: u64,
     /// When it began to run, on the clock of its group. The times to live of its entries count from then.
     pub began_ms: u64,

@@ -11,11 +11,11 @@ use drey_types::operation::Reply;
 /// The sizes of the large replies so far.
 #[derive(Default)]
 pub(crate) struct ReplySizes {
-    /// Those of this entry, whether this replica returns them or not.
+    /// The bytes of this entry's large replies, whether this replica returns them or not.
     of_entry: usize,
     /// The buckets that have had one in this entry.
     buckets: BTreeSet<BucketName>,
-    /// Those that this job returns.
+    /// The bytes of the large replies that this job returns.
     returned: usize,
 }
 

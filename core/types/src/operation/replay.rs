@@ -115,7 +115,7 @@ codec! { struct Beginning { origin, keep_ms, first, first_ms, first_change, name
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     pub after: Version,
-    /// It has the same state as `after`.
+    /// The version that ends the gap. The bucket has the same state there as at `after`.
     pub before: Version,
 }
 
@@ -127,7 +127,7 @@ pub enum Kind {
     Put = 0,
     Delete = 1,
     Expire = 2,
-    /// It emptied the bucket, and has no key.
+    /// The change emptied the bucket, and has no key.
     Clear = 3,
 }
 
