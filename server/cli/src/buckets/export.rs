@@ -218,7 +218,7 @@ async fn attempt(
         None => (context.client.bucket(&name).scan(scan).await.map_err(unreadable)?, None),
     };
 
-    let has_flags = context.client.describe_bucket(&name).await.is_ok_and(|described| described.has_flags);
+    let has_flags = context.client.describe_bucket(&name).await.map_err(unreadable)?.has_flags;
     if has_flags && format != RowFormat::Json && !args.accept_losses {
         refuse_flags(context, &name, &path).await?;
     }
@@ -314,12 +314,17 @@ async fn export_rdb(
         ));
     }
     let bucket = args.bucket.or_else(|| Some(implied_bucket()).filter(|name| *name != "default").map(str::to_owned));
-    // If the bucket cannot be described, the export itself says why.
     if let Some(name) = &bucket
         && !args.accept_losses
-        && context.client.describe_bucket(name).await.is_ok_and(|described| described.has_flags)
     {
-        refuse_flags(context, name, &args.file).await?;
+        match context.client.describe_bucket(name).await {
+            Ok(described) if described.has_flags => refuse_flags(context, name, &args.file).await?,
+            // The export itself decides what a missing bucket means.
+            Err(error) if error.code != drey_client::Code::NotFound => {
+                return Err(failed(context, name, &args.file, None, &error));
+            }
+            _ => {}
+        }
     }
     let RdbExport { buckets, keys, notes, .. } = RdbExport::run(context, bucket, &args.file, dialect).await?;
     let output = &mut context.output;
